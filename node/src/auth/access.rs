@@ -1,17 +1,19 @@
 //! Finds the caller of a request and the policy in force.
 
 use super::{
-    BlockTickets, Caller, People, Person, Policy, Realm, Steward, StoredLogins, Tickets, Users, Workload, Workloads,
+    BlockTickets, Caller, People, Person, Policy, Realm, Resource, Steward, StoredLogins, Tickets, Users, Workload,
+    Workloads,
     foreign::ForeignLogins,
+    local_users::{self, LocalUsers, token_stamp},
     people::{Freshness, accounts::Asked},
     records::{LoginFacts, Records, Stored},
     robots::{self, Robots},
     token::{Claims, Proof, TOKEN_BYTES_MAX, TokenError, own::Issuer},
 };
-use crate::metadata::MetadataStore;
+use crate::metadata::{MetadataStore, View};
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
-use flotilla_proto::metadata::V2_TOKEN_LEVEL;
+use flotilla_proto::{metadata::V2_TOKEN_LEVEL, wire::metadata as wire};
 use std::{
     collections::BTreeSet,
     net::IpAddr,
@@ -31,6 +33,9 @@ const NO_PASSWORD: NotVerified = NotVerified::Ended(
 /// Without a login, podman and skopeo answer a challenge with an empty name and an empty password.
 const NO_LOGIN: NotVerified = NotVerified::Ended("authentication is required");
 
+const NEW_PASSWORD: NotVerified =
+    NotVerified::Ended("the user has a new password, or was disabled or removed: log in again");
+
 /// Path of the cluster's own token service.
 pub const TOKEN_PATH: &str = "/auth/token";
 /// The same behind a proxy that passes only `/v2/`. Challenges name it when all nodes answer there.
@@ -43,6 +48,8 @@ pub struct Access {
     /// The rules of the configuration.
     configured: Policy,
     passwords: Option<Passwords>,
+    /// If it is set, `passwords` leads to it, too.
+    local_users: Option<LocalUsers>,
     tokens: Option<Tokens>,
     workloads: Workloads,
     people: People,
@@ -143,6 +150,7 @@ impl Access {
         Self {
             configured: policy,
             passwords,
+            local_users: None,
             tokens,
             workloads: Workloads::default(),
             people: People::default(),
@@ -172,6 +180,38 @@ impl Access {
             StoredLogins::new(records.clone(), self.workloads.clone(), self.people.clone()),
         );
         Self { replicated: Some(Replicated { records, robots, logins }), ..self }
+    }
+
+    /// Adds the local users, in front of the password file. Call it after [`Access::with_state`].
+    pub(crate) fn with_local_users(mut self, parallel_checks: usize) -> Self {
+        let Some(records) = self.records().cloned() else { return self };
+        let (realm, file) = self.passwords.take().map(|file| (file.realm, file.users)).unzip();
+
+        let users = LocalUsers::new(records, file, parallel_checks);
+        let passwords = Passwords { realm: realm.unwrap_or_else(|| REALM.to_owned()), users: Box::new(users.clone()) };
+        Self { passwords: Some(passwords), local_users: Some(users), ..self }
+    }
+
+    /// The local users, if they are enabled.
+    pub(crate) fn local_users(&self) -> Option<&LocalUsers> {
+        self.local_users.as_ref()
+    }
+
+    /// True if the caller is a local user, who can change their password here.
+    pub(crate) fn is_local_user(&self, caller: &Caller) -> bool {
+        matches!(caller, Caller::User(name) if matches!(self.local_user(name), Ok(Some(_))))
+    }
+
+    fn local_user(&self, name: &str) -> Result<Option<wire::LocalUser>, NotVerified> {
+        self.local_users().map_or(Ok(None), |users| users.record(name))
+    }
+
+    /// The proof that makes a token with this `access` end with the caller's password, secret or login.
+    pub(crate) fn proof_for(&self, caller: &Caller, policy: &Policy, access: &[Resource]) -> Option<Proof> {
+        let Caller::User(name) = caller else { return caller.proof_for(policy, access) };
+        self.local_users.as_ref()?;
+        let stamp = token_stamp(&self.records()?.metadata.view().ok()?, name).ok()??;
+        Some(Proof::Password { stamp })
     }
 
     /// Adds the cluster's own token service, which answers at [`TOKEN_PATH`]. Unless it `is_always_on`, clients are only sent to
@@ -264,7 +304,7 @@ impl Access {
         self.passwords.as_ref().map(|passwords| &*passwords.users)
     }
 
-    /// True if the password file has this user.
+    /// True for a local user, and for a user of the password file.
     pub async fn is_in_file(&self, user: &str) -> bool {
         match self.known_users() {
             Some(users) => users.knows(user).await,
@@ -405,12 +445,15 @@ impl Access {
         self.admit_user(user.into())
     }
 
-    /// The caller for a user of the password file, unless their account is blocked.
-    pub(super) fn admit_user(&self, name: Arc<str>) -> Result<Caller, NotVerified> {
+    /// The caller for a local user or a user of the password file, unless their account is blocked.
+    pub(crate) fn admit_user(&self, name: Arc<str>) -> Result<Caller, NotVerified> {
         if let Some(records) = self.records()
             && self.has_records()
         {
             records.admit_user(&name)?;
+            if self.local_users.is_none() {
+                local_users::ensure_file_is_current(records, &name)?;
+            }
         }
         Ok(Caller::User(name))
     }
@@ -500,8 +543,17 @@ impl Access {
             self.admit(Arc::new(Person { name: name.to_string(), ..person })).map(Caller::Person)
         };
         match claims.proof.clone() {
+            // Such a token is for a user of the password file. It outlasts their import, which leaves `changed_wall` at 0, but no
+            // new password after that.
+            None if self.local_user(name)?.is_some_and(|user| user.changed_wall > 0) => Err(NEW_PASSWORD),
             None if self.is_in_file(name).await => self.admit_user(name.clone()),
             None => Err(NotVerified::Wrong),
+            Some(Proof::Password { stamp }) => {
+                let is_current = |view: &View| Ok(token_stamp(view, name)?.filter(|current| *current == stamp));
+                let found = replicated()?.records.find(is_current).await?;
+                found.filter(|_| self.local_users.is_some()).ok_or(NEW_PASSWORD)?;
+                self.admit_user(name.clone())
+            }
             Some(Proof::Robot { stamp }) => replicated()?.robots.resume(name, &stamp).await,
             Some(Proof::Login { id }) => replicated()?.logins.resume(&id).await,
             Some(Proof::Person { source, groups }) => admit(Person { groups, source, ..Person::default() }),

@@ -10,7 +10,7 @@ use std::{net::IpAddr, time::Duration};
 use tokio::time::Instant;
 
 /// Start of the secrets of robots and logins.
-const OWN_SECRET: &str = "flotilla_";
+pub(super) const OWN_SECRET: &str = "flotilla_";
 /// Start of a JSON Web Token, which jobs send as their password.
 const IDENTITY_TOKEN: &str = "eyJ";
 /// Maximum number of foreign logins that a node remembers, and the time for which it does.

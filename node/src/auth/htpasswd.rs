@@ -9,7 +9,11 @@ use async_trait::async_trait;
 use base64::Engine;
 use futures_util::future::BoxFuture;
 use sha2::{Digest, Sha256};
-use std::{collections::HashMap, net::IpAddr, path::Path};
+use std::{
+    collections::{BTreeMap, HashMap},
+    net::IpAddr,
+    path::Path,
+};
 use tracing::{info, warn};
 
 /// Cost of the hash that is verified for unknown users, if the file has no hashes.
@@ -30,6 +34,32 @@ struct Hashes {
     hashes: HashMap<String, String>,
     /// Hash that is verified for unknown users.
     stand_in: String,
+    /// Equal for files with the same users and hashes, in any order.
+    fingerprint: u64,
+}
+
+/// A handle on the current content of a password file, for the node's status.
+#[derive(Clone)]
+pub(crate) struct PasswordFile(OnDemand<Hashes>);
+
+impl PasswordFile {
+    pub(crate) fn fingerprint(&self) -> u64 {
+        self.0.last().0.fingerprint
+    }
+
+    pub(crate) fn problem(&self) -> Option<String> {
+        let text = "the password file has no usable entry: each line needs the form user:bcrypt-hash";
+        self.0.last().0.hashes.is_empty().then(|| text.to_owned())
+    }
+}
+
+/// The lines of a password file.
+#[derive(Default)]
+pub(super) struct Entries {
+    /// Hashes by user. Of several lines for a user, the last one counts.
+    pub(super) hashes: BTreeMap<String, String>,
+    /// Numbers of the lines that are neither an entry, nor empty, nor a comment.
+    pub(super) ignored_lines: Vec<usize>,
 }
 
 #[async_trait]
@@ -53,8 +83,7 @@ impl Users for Htpasswd {
     }
 
     async fn stamp(&self, user: &str) -> Option<String> {
-        // Of no use without the salt in the file.
-        Some(hex::encode(&Sha256::digest(self.users.get().await.hashes.get(user)?)[..16]))
+        Some(stamp_of(self.users.get().await.hashes.get(user)?))
     }
 }
 
@@ -73,17 +102,20 @@ impl Htpasswd {
         self.users.watch()
     }
 
+    pub(crate) fn content(&self) -> PasswordFile {
+        PasswordFile(self.users.clone())
+    }
+
     /// True if the file had this user when it was last read.
     pub fn had(&self, user: &str) -> bool {
         self.users.last().0.hashes.contains_key(user)
     }
 }
 
-impl Hashes {
-    /// Reads lines of the form `user:hash` or `user:hash:comment`. Other lines are ignored, so that they keep no change from
-    /// taking effect.
-    fn parse(text: &str) -> Self {
-        let (mut hashes, mut ignored, mut named) = (HashMap::new(), 0_usize, Vec::new());
+impl Entries {
+    /// Reads lines of the form `user:hash` or `user:hash:comment`.
+    pub(super) fn parse(text: &str) -> Self {
+        let mut entries = Self::default();
         for (number, line) in (1_usize..).zip(text.lines()) {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
@@ -92,29 +124,50 @@ impl Hashes {
             let mut fields = line.split(':');
             match fields.next().zip(fields.next().map(str::trim)) {
                 Some((user, hash)) if is_bcrypt(hash) => {
-                    hashes.insert(user.to_owned(), hash.to_owned());
+                    entries.hashes.insert(user.to_owned(), hash.to_owned());
                 }
-                Some(_) | None => {
-                    ignored += 1;
-                    named.extend((ignored <= IGNORED_NAMED).then(|| number.to_string()));
-                }
+                Some(_) | None => entries.ignored_lines.push(number),
             }
         }
+        entries
+    }
+}
+
+impl Hashes {
+    /// Other lines than entries are ignored, so that they keep no change from taking effect.
+    fn parse(text: &str) -> Self {
+        let Entries { hashes, ignored_lines } = Entries::parse(text);
+        let ignored = ignored_lines.len();
         if ignored > 0 {
+            let named: Vec<String> = ignored_lines.iter().take(IGNORED_NAMED).map(ToString::to_string).collect();
             let (lines, more) = (named.join(", "), if ignored > IGNORED_NAMED { " and more" } else { "" });
             warn!(
                 ignored,
                 "ignoring line {lines}{more} of the password file: expected `user:bcrypt-hash` (htpasswd -B)"
             );
         }
+
+        let mut hasher = Sha256::new();
+        hashes.iter().for_each(|(user, hash)| hasher.update(format!("{user}:{hash}\n")));
+        let digest = hasher.finalize();
+        let fingerprint = u64::from_be_bytes(std::array::from_fn(|at| digest[at]));
+
         let cost = hashes.values().filter_map(|hash| bcrypt_cost(hash)).max().unwrap_or(COST);
-        // A random hash is enough: no known password matches it, and no bcrypt run is needed to create it.
-        let [salt, hash] =
-            [&rand::random::<[u8; 16]>()[..], &rand::random::<[u8; 32]>()[..23]].map(|b| bcrypt::BASE_64.encode(b));
-        let stand_in = format!("$2b${cost:02}${salt}{hash}");
         info!(users = hashes.len(), "loaded the password file");
-        Self { hashes, stand_in }
+        Self { hashes: hashes.into_iter().collect(), stand_in: stand_in(cost), fingerprint }
     }
+}
+
+/// A hash to verify for unknown users. A random one is enough: no known password matches it, and it takes no bcrypt run to create.
+pub(super) fn stand_in(cost: u32) -> String {
+    let [salt, hash] =
+        [&rand::random::<[u8; 16]>()[..], &rand::random::<[u8; 32]>()[..23]].map(|b| bcrypt::BASE_64.encode(b));
+    format!("$2b${cost:02}${salt}{hash}")
+}
+
+/// See [`Users::stamp`]. It is of no use without the salt in the hash.
+pub(super) fn stamp_of(hash: &str) -> String {
+    hex::encode(&Sha256::digest(hash)[..16])
 }
 
 /// True if bcrypt can verify this hash.

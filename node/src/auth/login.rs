@@ -56,8 +56,14 @@ impl Logins {
         client: Option<IpAddr>,
     ) -> Result<String, NotVerified> {
         // Read first: if the password changes in between, the old one must not get the stamp of the new one.
-        let stamp = users.stamp(user).await;
+        let mut stamp = users.stamp(user).await;
         users.verify(user, password, client).await?;
+        let newer = users.stamp(user).await;
+        if newer != stamp {
+            // This node has just learned of a new password, which may be the one that was typed.
+            users.verify(user, password, client).await?;
+            stamp = newer;
+        }
         let account = self.account(user)?;
         if account.block.is_some() {
             return Err(BLOCKED);

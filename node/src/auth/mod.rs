@@ -1,11 +1,12 @@
 //! Authentication and authorization: credentials identify a [`Caller`], and the [`Policy`] gives it a [`Grant`], which
 //! the registry's operations require. This module does not depend on HTTP. Read `policy`, then `grant`.
 //!
-//! Callers come from `htpasswd`, `people`, `robots`, `workloads`, `stored_logins` and `token`; `access` chooses among
-//! them. `records` reads what the cluster's state says about access, and `steward` changes its policy.
+//! Callers come from `local_users`, `htpasswd`, `people`, `robots`, `workloads`, `stored_logins` and `token`; `access`
+//! chooses among them. `records` reads what the cluster's state says about access, and `steward` changes its policy.
 //!
 //! Every way to log in ends in a `Caller`: a name and its groups. The form of a password decides who verifies it:
-//! robots, stored logins, the sources of workloads, the password file, or else the directory. A token of the cluster
+//! robots, stored logins, the sources of workloads, local users, the password file, or else the directory.
+//! A token of the cluster
 //! names the secret or the login that it was issued for (`token::Proof`), and each request looks that up again. So no
 //! token has to be revoked.
 //!
@@ -23,6 +24,7 @@ mod foreign;
 mod grant;
 mod htpasswd;
 mod left_behind;
+pub(crate) mod local_users;
 mod login;
 mod lookup;
 mod own_access;
@@ -53,6 +55,7 @@ pub(crate) use document::owners::allows_origin;
 pub use document::trust_rules;
 pub use grant::{Cache, Delete, Everything, Grant, Kind, Listing, Pull, Push, Right, Scan, Scope};
 pub use htpasswd::Htpasswd;
+pub(crate) use htpasswd::PasswordFile;
 pub use login::{Login, Logins};
 pub(crate) use lookup::{ANONYMOUS, Lookup};
 pub(crate) use pattern::{covers, matches};

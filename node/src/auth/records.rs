@@ -224,7 +224,7 @@ impl Records {
         let home =
             if url.is_empty() { format!("the site with the replication rule {}", pairing.id) } else { url.clone() };
         Err(Error::Beyond(format!(
-            "this site is a standby, and gets its robots and the settings of namespaces from its home: change them at {home}"
+            "this site is a standby, and gets its robots, its users and the settings of namespaces from its home: change them at {home}"
         )))
     }
 

@@ -9,6 +9,7 @@ mod error;
 mod members;
 mod namespaces;
 mod ownership;
+mod users;
 mod warnings;
 mod who;
 
@@ -200,6 +201,11 @@ impl Steward<'_> {
 
     fn has_source(&self, name: &str) -> bool {
         self.access.workloads().has(name) || self.access.people().has(name)
+    }
+
+    /// The place where a name without a source is looked up.
+    fn user_sources(&self) -> &'static str {
+        if self.access.local_users().is_some() { "the registry" } else { "the password file of this node" }
     }
 
     /// A hint for those who mean a user or a group of their company.

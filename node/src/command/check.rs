@@ -80,7 +80,7 @@ fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 10
         config.cluster.as_ref().and_then(|cluster| Some(raft::check_tls(cluster.tls.as_ref()?, &cluster.advertise)));
     let users = config.htpasswd.as_ref().map(|htpasswd| {
         let users = Htpasswd::open(&htpasswd.path, 1)?;
-        Ok(Vec::from_iter(config.access.unknown_users(|user| users.had(user))))
+        Ok(Vec::from_iter(config.access.unknown_users(|user| config.local_users.enabled || users.had(user))))
     });
     let tokens = config.token.as_ref().map(|token| External::open(token).map(|_| Vec::new()));
     let second_store = config.second_store.iter().try_for_each(|second| blobstore::check_driver(&second.driver));

@@ -11,7 +11,8 @@ use super::{
 use serde_json::Value;
 
 /// Sections that take effect only if they are present. Otherwise their defaults are not printed.
-const CHOICES: [&str; 8] = [
+const CHOICES: [&str; 9] = [
+    "auth.local.",
     "auth.htpasswd.",
     "auth.ldap.",
     "auth.oidc.",

@@ -38,7 +38,7 @@ pub use reload::{Reloadable, Reloaded};
 pub use sections::{
     access::{Access, AccessRule, Right, Who},
     audit::Audit,
-    auth::{Htpasswd, TokenAuth},
+    auth::{Htpasswd, LocalUsers, TokenAuth},
     backup::{Backup, SecondStore},
     blob_cache::{BlobCache, Room},
     clouds::{Azure, AzureLogin, Gcs},
@@ -100,8 +100,10 @@ pub struct Config {
     pub validation: Validation,
     /// `catalog` and `tags`
     pub pages: Pages,
-    /// `auth.htpasswd`; `None` if there are no users
+    /// `auth.htpasswd`; `None` if there is no password file
     pub htpasswd: Option<Htpasswd>,
+    /// `auth.local`
+    pub local_users: LocalUsers,
     /// `access`
     pub access: Access,
     /// `ui` and `api`
@@ -142,6 +144,6 @@ impl Config {
 
     /// True if anybody can sign in on the web page.
     pub fn has_people(&self) -> bool {
-        self.htpasswd.is_some() || self.ldap.is_some() || self.oidc.is_some()
+        self.local_users.enabled || self.htpasswd.is_some() || self.ldap.is_some() || self.oidc.is_some()
     }
 }

@@ -14,7 +14,8 @@ impl Config {
         let file = self.htpasswd.iter().map(|htpasswd| format!("every user in {}", htpasswd.path.display()));
         let directory = self.ldap.iter().map(|ldap| format!("every user below {}", ldap.user_base));
         let provider = self.oidc.iter().map(|oidc| format!("every user of {}", oidc.source.issuer));
-        let users: Vec<String> = file.chain(directory).chain(provider).collect();
+        let local = self.local_users.enabled.then(|| "every local user".to_owned());
+        let users: Vec<String> = local.into_iter().chain(file).chain(directory).chain(provider).collect();
         let users = self.has_people().then(|| words(&users.iter().map(String::as_str).collect::<Vec<_>>()));
         let mut parts = match (&self.access.rules, users) {
             (Some(rules), users) => self.by_rules(rules, users, &rights),

@@ -46,6 +46,16 @@ pub struct Fingerprints {
 }
 
 impl Fingerprints {
+    /// Stands for the content of the password file. It is no key of the configuration, and changes while the node runs.
+    pub(crate) const PASSWORD_FILE: &str = "auth.htpasswd.users";
+
+    /// These fingerprints, with another one for the content of the password file.
+    pub(crate) fn with_password_file(&self, content: Option<u64>) -> Self {
+        let mut keys = self.keys.clone();
+        keys.extend(content.map(|content| (Self::PASSWORD_FILE.to_owned(), content)));
+        Self::of(keys)
+    }
+
     fn of(keys: BTreeMap<String, u64>) -> Self {
         Self { all: fingerprint(&keys.clone().into_iter().collect()), keys }
     }

@@ -184,6 +184,12 @@ pub struct OnDemand<T> {
     refusal: Refusal,
 }
 
+impl<T> Clone for OnDemand<T> {
+    fn clone(&self) -> Self {
+        Self { last: self.last.clone(), files: self.files.clone(), refusal: self.refusal.clone() }
+    }
+}
+
 impl<T: Send + Sync + 'static> OnDemand<T> {
     /// Checks `files` from now on.
     pub fn new(files: Watched<T>) -> Self {
@@ -193,7 +199,7 @@ impl<T: Send + Sync + 'static> OnDemand<T> {
 
     /// The reason for a refusal of the files, and an endless task that keeps it current while there are no requests.
     pub fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
-        let this = Self { last: self.last.clone(), files: self.files.clone(), refusal: self.refusal.clone() };
+        let this = self.clone();
         let checks = async move {
             loop {
                 sleep(INTERVAL).await;

@@ -16,7 +16,7 @@ use crate::{
     auth::{
         self, Caller, NotVerified, Pull,
         people::Freshness,
-        token::{Resource, granted, own},
+        token::{Proof, Resource, granted, own},
     },
     metadata,
 };
@@ -78,7 +78,12 @@ pub async fn answer(
     front.rename(&mut asked);
     let policy = front.access().policy();
     let access = granted(&asked, &policy, &caller);
-    let issued = match issuer.issue_for(caller.name(), caller.proof_for(&policy, &access), access).await {
+    let proof = front.access().proof_for(&caller, &policy, &access);
+    if let Some(Proof::Password { .. }) = proof {
+        // The proof may be that of a password which was set after the check. A repeated check is answered from memory.
+        front.access().caller(authorization(head), front.client(head)).await?;
+    }
+    let issued = match issuer.issue_for(caller.name(), proof, access).await {
         Ok(issued) => issued,
         Err(own::Error::TooLarge) => return Err(Error::TooManyScopes),
         Err(own::Error::Metadata(error)) => return Err(error.into()),

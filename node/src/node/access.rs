@@ -3,7 +3,8 @@
 use super::Node;
 use crate::{
     auth::{
-        Access, BlockTickets, Htpasswd, Passwords, People, Policy, Realm, Signer, Tickets, Tokens, Workloads,
+        Access, BlockTickets, Htpasswd, PasswordFile, Passwords, People, Policy, Realm, Signer, Tickets, Tokens,
+        Workloads,
         people::Round,
         token::{
             External,
@@ -11,7 +12,7 @@ use crate::{
         },
     },
     config::{self, Config, TokenAuth},
-    files::Refusal,
+    files::{self, Refusal},
     lifecycle::Lifecycle,
     problems::kinds,
     workers::{
@@ -31,10 +32,15 @@ const SERVICE: &str = "flotilla";
 const KEY_WAIT: Duration = Duration::from_secs(2);
 
 /// Opens the files with users and with token keys, and watches them until the node drains. Also returns their refusals.
-pub(super) fn open(config: &Config, lifecycle: &Lifecycle) -> anyhow::Result<(Access, Vec<Refusal>)> {
+pub(super) fn open(
+    config: &Config,
+    lifecycle: &Lifecycle,
+) -> anyhow::Result<(Access, Vec<Refusal>, Option<PasswordFile>)> {
     let users = config.htpasswd.as_ref().map(users).transpose()?;
     let keys = config.token.as_ref().map(External::open).transpose().context("auth.token")?;
-    if let Some(unknown) = users.as_ref().and_then(|users| config.access.unknown_users(|user| users.had(user))) {
+    let password_file = users.as_ref().map(Htpasswd::content);
+    let may_exist = |users: &Htpasswd, user: &str| config.local_users.enabled || users.had(user);
+    if let Some(unknown) = users.as_ref().and_then(|users| config.access.unknown_users(|user| may_exist(users, user))) {
         tracing::warn!("{unknown}");
     }
     let mut refusals = Vec::new();
@@ -55,7 +61,7 @@ pub(super) fn open(config: &Config, lifecycle: &Lifecycle) -> anyhow::Result<(Ac
     lifecycle.spawn(lifecycle.draining().clone().run_until_cancelled_owned(workloads.watch()));
     let people = People::open(config)?;
     lifecycle.spawn(lifecycle.draining().clone().run_until_cancelled_owned(people.watch()));
-    Ok((Access::new(policy, passwords, tokens).with_workloads(workloads).with_people(people), refusals))
+    Ok((Access::new(policy, passwords, tokens).with_workloads(workloads).with_people(people), refusals, password_file))
 }
 
 fn tokens(config: &TokenAuth, keys: External) -> Tokens {
@@ -64,6 +70,25 @@ fn tokens(config: &TokenAuth, keys: External) -> Tokens {
 }
 
 impl Node {
+    /// Reports a password file without users, and lets the other nodes compare its content with theirs.
+    pub(super) fn watch_password_file(&self, file: PasswordFile) {
+        let watched = file.clone();
+        self.raft.problems().register(kinds::PASSWORD_FILE_EMPTY, move || watched.problem());
+
+        let raft = self.raft.clone();
+        let publish = async move {
+            let mut published = None;
+            loop {
+                let content = file.fingerprint();
+                if published.replace(content) != Some(content) {
+                    raft.set_password_file_fingerprint(content);
+                }
+                tokio::time::sleep(files::INTERVAL).await;
+            }
+        };
+        self.lifecycle.spawn(self.lifecycle.draining().clone().run_until_cancelled_owned(publish));
+    }
+
     /// Creates the first key for tokens, also if nobody needs one yet: a node without a leader could not do that.
     pub(super) async fn create_token_key(&self, cluster_id: &str) {
         if self.config.token.is_none() && self.raft.is_leader() {
@@ -106,8 +131,11 @@ impl Node {
     }
 }
 
-/// Password checks use at most half of the processors, so that password guessing does not block other requests.
 fn users(htpasswd: &config::Htpasswd) -> anyhow::Result<Htpasswd> {
-    let parallel = std::thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
-    Htpasswd::open(&htpasswd.path, parallel).context("auth.htpasswd")
+    Htpasswd::open(&htpasswd.path, parallel_checks()).context("auth.htpasswd")
+}
+
+/// Password checks use at most half of the processors, so that password guessing does not block other requests.
+pub(super) fn parallel_checks() -> usize {
+    std::thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2))
 }

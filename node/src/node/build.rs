@@ -63,6 +63,11 @@ impl Node {
         let admission = build_admission(&config, &raft, metrics);
         let secondary = SecondaryStore::new(&config, raft.clone(), opened.monitors.clone(), outage.clone(), metrics);
 
+        let mut access = access.with_state(outage.metadata());
+        if config.local_users.enabled {
+            access = access.with_local_users(super::access::parallel_checks());
+        }
+
         Ok(Self {
             secondary,
             storage_survey: StorageSurvey::new(registry.clone(), opened.blobs.clone(), lifecycle.clone()),
@@ -71,7 +76,7 @@ impl Node {
             health: Health::new(metrics),
             http_metrics: http::Metrics::new(metrics),
             supervisor,
-            access: Arc::new(access.with_state(outage.metadata())),
+            access: Arc::new(access),
             blobs: opened.blobs.clone(),
             audit: opened.audit.clone(),
             access_log: opened.access_log.clone(),

@@ -40,6 +40,7 @@ pub(super) struct Opened {
     pub(super) ordered: Option<Ordered>,
     /// Reasons why changed files with users, keys or certificates are not in force.
     pub(super) refusals: Vec<Refusal>,
+    pub(super) password_file: Option<crate::auth::PasswordFile>,
 }
 
 /// Parts for `http.tls.letsencrypt`.
@@ -80,7 +81,7 @@ impl Opened {
             Some(address) => Some(listen::bind(address).await.context("http.debug.addr")?),
             None => None,
         };
-        let (access, mut refusals) = access::open(config, lifecycle)?;
+        let (access, mut refusals, password_file) = access::open(config, lifecycle)?;
         let public = listen::public(&config.http).await.context("http.addr")?;
         let (tls, ordered) = match config.http.tls.clone() {
             Some(tls) => {
@@ -107,6 +108,7 @@ impl Opened {
                 tls,
                 ordered,
                 refusals,
+                password_file,
             },
             access,
         ))

@@ -55,6 +55,9 @@ impl Node {
         for refusal in opened.refusals.clone() {
             problems.register(kinds::FILES, move || refusal.problem());
         }
+        if let Some(file) = opened.password_file.clone() {
+            self.watch_password_file(file);
+        }
         if let Some(audit) = &self.audit {
             problems.register(kinds::AUDIT, audit.watch_losses());
         }

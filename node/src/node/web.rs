@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 impl Node {
     pub(super) fn web(&self, cluster_id: &str, operators: Arc<Operators>) -> http::Web {
-        let Config { web, htpasswd, token, .. } = &self.config;
+        let Config { web, token, .. } = &self.config;
         let is_external = !self.config.has_people() && token.is_some();
         if web.ui && is_external {
             tracing::info!(
@@ -23,7 +23,8 @@ impl Node {
             ui: web.ui && !is_external,
             api: web.api,
             browser: Browser::new(self.registry.clone()),
-            logins: (web.ui && htpasswd.is_some()).then(|| Logins::new(self.outage.metadata(), cluster_id)),
+            logins: (web.ui && self.access.known_users().is_some())
+                .then(|| Logins::new(self.outage.metadata(), cluster_id)),
             observers: web.observers.clone(),
             desk: Desk::new(self.registry.clone()),
             status: Box::new(move || {

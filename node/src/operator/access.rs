@@ -101,7 +101,11 @@ impl Operators {
         self.ensure_rules_are_chosen().await?;
         // Its secret looks like any password, so the name alone decides whose it is.
         if self.access.is_in_file(&asked.name).await {
-            return Err(Refused(format!("the password file has a user {}: remove it first", asked.name)).into());
+            return Err(Refused(format!(
+                "there is a local user or a line of the password file with the name {}: remove it first",
+                asked.name
+            ))
+            .into());
         }
         self.robots()?.import(manager, asked).await.map_err(refused)
     }

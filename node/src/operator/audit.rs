@@ -109,6 +109,7 @@ pub(super) fn line(from: &Sender, ask: &Ask, status: u16) -> Option<Vec<u8>> {
             | Ask::PurgeSecondStore(_)
             | Ask::DeleteImage(_)
             | Ask::DeleteRobot(_)
+            | Ask::RemoveUser(_)
             | Ask::DeleteNamespace(_)
     ) {
         "DELETE"
@@ -279,6 +280,16 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         }
         Ask::RotateRobot(RotateRobot { name, .. }) => ("rotate", of_robot(name)),
         Ask::DeleteRobot(DeleteRobot { name }) => ("delete", of_robot(name)),
+        Ask::EditRobot(asked) => ("edit", Change { allow: robots::valid(&asked.allow), ..of_robot(&asked.name) }),
+        Ask::AddUser(asked) => ("create", of_account(&asked.name)),
+        Ask::ResetPassword(asked) => ("password", of_account(&asked.name)),
+        Ask::RemoveUser(asked) => {
+            ("delete", Change { mode: asked.ends_secrets.then_some("secrets"), ..of_account(&asked.name) })
+        }
+        Ask::ImportUsers(asked) => {
+            let digest = Some(Digest::of(Algorithm::Sha256, asked.htpasswd.0.as_bytes()).to_string());
+            ("import", Change { object: Some("account"), digest, ..Change::default() })
+        }
         Ask::BlockAccount(asked) => {
             let reason = Some(cut(&asked.reason).to_owned()).filter(|reason| !reason.is_empty());
             ("block", Change { reason, mode: asked.ends_secrets.then_some("secrets"), ..of_account(&asked.account) })
@@ -356,6 +367,8 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::CheckAccess(_)
         | Ask::TestAccess(_)
         | Ask::ListRobots(_)
+        | Ask::ListExpiringRobots(_)
+        | Ask::ListUsers(_)
         | Ask::ListLogins(_)
         | Ask::ListAccounts(_)
         | Ask::ShowAccount(_)

@@ -80,6 +80,7 @@ use flotilla_proto::{
             ApplyPolicy, CheckAccess, CheckPatterns, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy,
             ImportRobot, ListLogins, ListRobots, PlanPolicy, TestAccess,
         },
+        access::{EditRobot, ListExpiringRobots},
         accounts::{BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount},
         addresses::{Addresses, GetAddresses},
         adoption::{AcceptAdoption, CommitAdoption, GetAdoption, ResolveAdoption, ReviewAdoption, RunAdoption},
@@ -107,6 +108,7 @@ use flotilla_proto::{
         running::{ForgetSource, ListSources},
         storage::GetStorage,
         stores::{GetStores, ListBrokenImages, ReplaceStore, SwitchStore},
+        users::{AddUser, ImportUsers, ListUsers, RemoveUser, ResetPassword},
     },
     wire::metadata::{Actor, ActorKind},
 };
@@ -455,6 +457,21 @@ impl Operators {
             }
             Ask::ReleaseName(asked) => {
                 reply::<ReleaseName>(self.steward()?.release(&asked.name).await.map_err(refused)?)
+            }
+            Ask::ListUsers(_) => reply::<ListUsers>(self.steward()?.list_users().await.map_err(refused)?),
+            Ask::AddUser(asked) => reply::<AddUser>(self.steward()?.add_user(asked).await.map_err(refused)?),
+            Ask::ResetPassword(asked) => {
+                reply::<ResetPassword>(self.steward()?.reset_password(asked).await.map_err(refused)?)
+            }
+            Ask::RemoveUser(asked) => reply::<RemoveUser>(self.steward()?.remove_user(asked).await.map_err(refused)?),
+            Ask::ImportUsers(asked) => {
+                reply::<ImportUsers>(self.steward()?.import_users(asked).await.map_err(refused)?)
+            }
+            Ask::EditRobot(asked) => {
+                reply::<EditRobot>(self.robots()?.edit(&manager()?, asked).await.map_err(refused)?)
+            }
+            Ask::ListExpiringRobots(_) => {
+                reply::<ListExpiringRobots>(self.robots()?.expiring(&manager()?).await.map_err(refused)?)
             }
             Ask::CreateRobot(_) | Ask::RotateRobot(_) | Ask::DeleteRobot(_) => {
                 match self.change_robot(from, &desk, ask).await? {

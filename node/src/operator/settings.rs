@@ -35,7 +35,13 @@ pub(super) fn compare(nodes: &[Settings]) -> Differences {
         let [mut authentication, mut lasting, mut recent] = [const { Vec::new() }; 3];
         for (key, value) in &node.keys {
             let Some((_, since)) = usual(nodes, key).filter(|(usual, _)| usual != value) else { continue };
-            if config::Fingerprints::is_authentication(key) {
+            if key == config::Fingerprints::PASSWORD_FILE {
+                let text = format!(
+                    "the password file of node {} ({}) differs from that of other nodes",
+                    node.id, node.address
+                );
+                found.problems.extend(kinds::PASSWORD_FILES_DIFFER.each(Some(text)));
+            } else if config::Fingerprints::is_authentication(key) {
                 authentication.push(key.as_str());
             } else if since.min(node.uptime) >= ROLLOUT {
                 lasting.push(key);

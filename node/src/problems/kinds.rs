@@ -41,6 +41,8 @@ kinds! {
     DISK = "disk", Warning, "follow docs/runbooks/full-disk.md", FreeDiskSpace;
     UPGRADE = "upgrade", Warning, "follow docs/runbooks/upgrade.md";
     FILES = "files", Warning, "correct the file; the node reloads it by itself";
+    PASSWORD_FILES_DIFFER = "settings", Warning, "copy the same file to all nodes, or move to local users; see docs/users.md";
+    PASSWORD_FILE_EMPTY = "files", Warning, "add a user with htpasswd -B, or remove auth.htpasswd; see docs/users.md";
     WORKLOADS = "workloads", Warning, "check that the node reaches the issuer; see docs/workloads.md";
     ACCOUNTS = "accounts", Warning, "remove the cause, or block these accounts; see docs/accounts.md";
     LEAVERS = "accounts", Warning, "replace the webhook, or name other owners; see docs/teams.md";

@@ -15,10 +15,13 @@ use flotilla_proto::wire::{
 use std::collections::BTreeSet;
 
 const RESTORED: &str = "the home was restored, and the copy would undo later changes at the standby";
-const OWN: &str = "the standby has robots, documents or blocks that the home lacks, and the copy would remove them";
+const OWN: &str =
+    "the standby has robots, users, documents or blocks that the home lacks, and the copy would remove them";
 const CHANGED: &str = "the standby has changes that the home lacks, and the copy would undo them";
 const TOO_OLD: &str =
     "the standby lacks the newer settings of namespaces and of retention: upgrade it to feature level 6";
+const LACKS_USERS: &str =
+    "the standby cannot store local users, so it does not know their passwords: upgrade it to feature level 7";
 /// Stands for the id of the standby while a copy is incomplete, so that its part does not count as a change there.
 const INCOMPLETE: &str = "incomplete";
 /// Number of the differences that a reason names.
@@ -27,7 +30,8 @@ const NAMED_MAX: usize = 8;
 fn names(copy: &AccessCopy) -> BTreeSet<(&str, &String)> {
     let robots = copy.robots.iter().map(|robot| ("robot", &robot.name));
     let documents = copy.documents.iter().map(|document| ("document", &document.name));
-    robots.chain(documents).chain(copy.blocks.iter().map(|block| ("block", &block.account))).collect()
+    let users = copy.users.iter().map(|user| ("user", &user.name));
+    robots.chain(documents).chain(users).chain(copy.blocks.iter().map(|block| ("block", &block.account))).collect()
 }
 
 fn needs_level_6(copy: &AccessCopy) -> bool {
@@ -106,13 +110,15 @@ impl Course {
         }
         let from = home.cluster_id.clone();
         let home_needs_level_6 = needs_level_6(&home);
+        let home_has_users = !home.users.is_empty();
         self.note_access(&from, INCOMPLETE, &access_hash(standby)).await?;
         target.ask::<()>(Kind::PutAccess(home)).await?;
         let copied: AccessCopy = target.ask(Kind::GetAccess(self.get_access())).await?;
         let to = copied.cluster_id.clone();
         let has_lost_fields = home_needs_level_6 && !needs_level_6(&copied);
+        let has_lost_users = home_has_users && copied.users.is_empty();
         self.note_access(&from, &to, &access_hash(copied)).await?;
-        Ok(has_lost_fields.then(|| TOO_OLD.to_owned()))
+        Ok(has_lost_fields.then_some(TOO_OLD).or(has_lost_users.then_some(LACKS_USERS)).map(str::to_owned))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The copy of the policy, the documents of namespaces, the robots and the blocks of accounts, for a standby.
+//! The copy of the policy, the documents of namespaces, the robots, the local users and the blocks of accounts, for a standby.
 
 use super::{Sites, Visitor, names};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::{OWNERSHIP_LEVEL, changes::Change},
+    metadata::{LOCAL_USERS_LEVEL, OWNERSHIP_LEVEL, WORK_MAX, changes::Change},
     wire::{metadata as wire, site},
 };
 use prost::Message as _;
@@ -85,6 +85,7 @@ pub(super) fn read(view: &View, account: &str) -> Result<site::AccessCopy, Error
     }
     let robots = view.robots()?.into_iter().filter(|(name, _)| !is_account(name, account));
     copy.robots.extend(robots.map(|(name, robot)| site::NamedRobot { name, robot: Some(robot) }));
+    copy.users.extend(view.local_users()?.into_iter().map(|(name, user)| site::NamedUser { name, user: Some(user) }));
     view.each_account(|found| {
         copy.accounts.extend(names::of_account(&found));
         if found.record.block.is_some() {
@@ -156,7 +157,14 @@ impl Sites {
         }
         let view = self.registry.view().await?;
         let present = self.registry.threads().in_turn(move || read(&view, &home.account)).await??;
-        self.replace_blocks(present.blocks, home.blocks).await?;
+
+        // Blocks are lifted last, so that an enabled user's old password never works.
+        let lifted = self.add_blocks(present.blocks, home.blocks).await?;
+        self.replace_users(present.users, home.users).await?;
+        for account in lifted {
+            self.registry.change(wire::BlockAccount { account, block: None }).await?;
+        }
+
         self.replace_robots(present.robots, home.robots, present.mono.wrapping_sub(home.mono).cast_signed()).await?;
         if let Some(policy) = successor(&present.policy.unwrap_or_default(), policy) {
             self.change_access(wire::SetPolicy { policy: Some(policy) }).await?;
@@ -189,11 +197,12 @@ impl Sites {
         self.bind_names(home.accounts).await
     }
 
-    async fn replace_blocks(
+    /// Returns the accounts that only this site blocks.
+    async fn add_blocks(
         &self,
         present: Vec<wire::BlockAccount>,
         home: Vec<wire::BlockAccount>,
-    ) -> Result<(), Error> {
+    ) -> Result<BTreeSet<String>, Error> {
         let mut lifted: BTreeSet<String> = present.into_iter().map(|blocked| blocked.account).collect();
         for blocked in home {
             // This site may know the id of an account that the home has blocked by its name.
@@ -207,8 +216,33 @@ impl Sites {
                 self.registry.change(blocked).await?;
             }
         }
-        for account in lifted {
-            self.registry.change(wire::BlockAccount { account, block: None }).await?;
+        Ok(lifted)
+    }
+
+    /// Does nothing below the feature level of local users. The home notices that, and reports it.
+    async fn replace_users(&self, present: Vec<site::NamedUser>, home: Vec<site::NamedUser>) -> Result<(), Error> {
+        if self.registry.metadata().view()?.cluster()?.feature_level < LOCAL_USERS_LEVEL {
+            return Ok(());
+        }
+        let by_name = |all: Vec<site::NamedUser>| -> BTreeMap<String, wire::LocalUser> {
+            all.into_iter().filter_map(|named| Some((named.name, named.user?))).collect()
+        };
+        let present = by_name(present);
+        let home = by_name(home);
+
+        let names: BTreeSet<&String> = present.keys().chain(home.keys()).collect();
+        let differing = names.into_iter().filter(|name| present.get(*name) != home.get(*name));
+        let change = |name: &String| wire::UserChange {
+            name: name.clone(),
+            expected_hash: present.get(name).map(|user| user.password_hash.clone()).unwrap_or_default(),
+            user: home.get(name).cloned(),
+            block: None,
+        };
+        let changes: Vec<wire::UserChange> = differing.map(change).collect();
+        for chunk in changes.chunks(WORK_MAX) {
+            if self.registry.change(wire::SetUsers { changes: chunk.to_vec() }).await?.count < chunk.len() as u64 {
+                return Err(Error::Conflict("somebody else has changed a local user at the same time".to_owned()));
+            }
         }
         Ok(())
     }

@@ -18,6 +18,7 @@ mod markdown;
 pub(crate) mod namespace;
 pub(crate) mod overview;
 pub(crate) mod own_access;
+pub(crate) mod password;
 mod plan;
 pub(crate) mod ranking;
 pub(crate) mod repository;

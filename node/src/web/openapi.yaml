@@ -241,6 +241,25 @@ paths:
       responses:
         '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Logins'}}}}
         default: {$ref: '#/components/responses/Errors'}
+  /password:
+    post:
+      operationId: changePassword
+      summary: Change the password of a local user, who needs no login for this
+      security: []
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [name, password, new_password]
+              properties:
+                name: {type: string}
+                password: {type: string, description: The current or initial password.}
+                new_password: {type: string, description: From 8 characters to 72 bytes.}
+      responses:
+        '200': {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: '#/components/responses/Errors'}
   /cluster:
     get:
       operationId: getCluster

@@ -1488,6 +1488,28 @@ components:
       - images
       - order
       type: object
+    OpImportedUsers:
+      description: The result of an import.
+      properties:
+        existing:
+          default: []
+          description: The names that were local users already.
+          items:
+            type: string
+          type: array
+        imported:
+          default: []
+          description: The names of the new local users.
+          items:
+            type: string
+          type: array
+        skipped:
+          default: []
+          description: The reason for each other line that was not imported.
+          items:
+            type: string
+          type: array
+      type: object
     OpItem:
       description: A tag, a manifest or a repository that is not as at the source.
       properties:
@@ -2423,6 +2445,12 @@ components:
           items:
             $ref: '#/components/schemas/OpKeptLayer'
           type: array
+        last_purge:
+          default: null
+          description: For [`PurgeSecondStore`], an opaque token for the last purge that it covers.
+          type:
+          - string
+          - 'null'
         lost:
           $ref: '#/components/schemas/OpNames'
           default:
@@ -4060,6 +4088,51 @@ components:
       - repositories
       - tags
       type: object
+    OpUser:
+      description: A local user.
+      properties:
+        created:
+          $ref: '#/components/schemas/OpTime'
+          default: 1970-01-01T00:00:00.000Z
+          description: Time of the creation or the import.
+        disabled:
+          default: false
+          description: True if the account is blocked.
+          type: boolean
+        must_change_password:
+          default: false
+          description: True if the user must replace the password before it works.
+          type: boolean
+        name:
+          default: ''
+          description: The name for logins and in the policy.
+          type: string
+        password_changed:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          default: null
+          description: Time at which the password was set. Absent for an imported one.
+      type: object
+    OpUserCredentials:
+      description: A user whose password was just set.
+      properties:
+        password:
+          anyOf:
+          - $ref: '#/components/schemas/OpPassword'
+          - type: 'null'
+          default: null
+          description: The password, if it was generated. It is not shown again.
+        user:
+          $ref: '#/components/schemas/OpUser'
+          default:
+            created: 1970-01-01T00:00:00.000Z
+            disabled: false
+            must_change_password: false
+            name: ''
+            password_changed: null
+          description: The user.
+      type: object
     OpVerdict:
       description: Answer to [`CheckAccess`].
       properties:
@@ -4236,6 +4309,46 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Moves a cached tag to its present image at the upstream, without waiting for `proxy.minage`. The answer is the digest.
+  /operations/AddUser:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opAddUser
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                force:
+                  default: false
+                  description: Take the name even if the password file, LDAP or OpenID Connect has it.
+                  type: boolean
+                name:
+                  default: ''
+                  description: The name for logins and in the policy.
+                  type: string
+                password:
+                  anyOf:
+                  - $ref: '#/components/schemas/OpPassword'
+                  - type: 'null'
+                  default: null
+                  description: Without it, a random password is generated and returned.
+                permanent:
+                  default: false
+                  description: The password works at once. Otherwise the user must replace it first.
+                  type: boolean
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpUserCredentials'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Creates a local user.
   /operations/AddWebhook:
     post:
       description: Needs the right `own` for `namespace`.
@@ -4765,6 +4878,38 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for 100 of the namespaces whose settings the caller may see, by name.
+  /operations/EditRobot:
+    post:
+      description: Needs the right `manage`, and a password in place of a stored login.
+      operationId: opEditRobot
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                allow:
+                  default: []
+                  description: All its permissions from now on, like `pay/**:pull,push`.
+                  items:
+                    type: string
+                  type: array
+                name:
+                  default: ''
+                  description: Its name, like `ci-pay` or `pay/ci`.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpRobot'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Replaces the permissions of a robot. Its secret keeps working.
   /operations/EmptyTrash:
     post:
       description: Needs a place in `admins` of the policy.
@@ -5445,6 +5590,36 @@ paths:
       summary: |-
         Creates or updates a robot with the name and the secret that it has at Harbor. The answer is false, and nothing changes, if a
         robot of this name has got its secret here.
+  /operations/ImportUsers:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opImportUsers
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                force:
+                  default: false
+                  description: Also import names that belong to somebody else in the node's password file, in LDAP or in OpenID Connect.
+                  type: boolean
+                htpasswd:
+                  $ref: '#/components/schemas/OpPassword'
+                  default: ''
+                  description: The content of a file that `htpasswd -B` has written.
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpImportedUsers'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Turns the users of a password file into local users with the same passwords. Existing local users are not changed.
   /operations/Inspect:
     post:
       description: Needs the right `pull` for `image`.
@@ -5613,6 +5788,29 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for all items of a rule that fail, are held, or are reported.
+  /operations/ListExpiringRobots:
+    post:
+      description: Needs the right `manage`, and a password in place of a stored login.
+      operationId: opListExpiringRobots
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  type: string
+                type: array
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for a warning about each of the caller's robots that is in use, and whose secret expires soon or has expired.
   /operations/ListImages:
     post:
       description: Needs the right `pull` for `repository`.
@@ -5802,6 +6000,29 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the sources of reports.
+  /operations/ListUsers:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opListUsers
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/OpUser'
+                type: array
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for all local users.
   /operations/ListWebhooks:
     post:
       description: Needs the right `own` for `namespace`.
@@ -6061,6 +6282,72 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Frees a name for another account. The answer is the number of released names.
+  /operations/RemoveUser:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opRemoveUser
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                ends_secrets:
+                  default: false
+                  description: Also revoke the robot secrets that the user has received.
+                  type: boolean
+                name:
+                  default: ''
+                  description: The user.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpDetails'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Removes a local user. The name stays blocked until it is released, so that nobody inherits its permissions by accident.
+  /operations/ResetPassword:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opResetPassword
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                name:
+                  default: ''
+                  description: The user.
+                  type: string
+                password:
+                  anyOf:
+                  - $ref: '#/components/schemas/OpPassword'
+                  - type: 'null'
+                  default: null
+                  description: Without it, a random password is generated and returned.
+                permanent:
+                  default: false
+                  description: The password works at once. Otherwise the user must replace it first.
+                  type: boolean
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpUserCredentials'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Gives a local user a new password, and ends their sessions.
   /operations/Rollback:
     post:
       description: Needs the right `push` for `repository`.

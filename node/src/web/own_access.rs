@@ -8,7 +8,8 @@ use maud::{Markup, html};
 /// Its path after `/ui/`.
 pub(crate) const PATH: &str = "-/me";
 
-pub(crate) fn page(frame: &Frame, access: &OwnAccess) -> Markup {
+/// `has_password` is true for a local user.
+pub(crate) fn page(frame: &Frame, access: &OwnAccess, has_password: bool) -> Markup {
     let content = html! {
         div.head { div {
             h1 { "Your access" }
@@ -16,7 +17,11 @@ pub(crate) fn page(frame: &Frame, access: &OwnAccess) -> Markup {
                 @if let Some(name) = &access.name { "Rules know you as " b { (visible(name)) } "." } @else { "You are not signed in." }
                 @if let Some(role) = &access.role { " You are an " b { (role) } " of the registry." }
             }
-        } }
+        }
+            @if let Some(name) = access.name.as_deref().filter(|_| has_password) {
+                a.btn href=(frame.query(super::password::PATH, &[("user", name)])) { "Change password" }
+            }
+        }
         div.two {
             section.card { h2 { "Rights" } ul.plain {
                 @for entry in &access.rights { li { div {

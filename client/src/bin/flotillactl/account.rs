@@ -15,7 +15,7 @@ use serde_json::json;
 
 #[derive(Subcommand)]
 pub(crate) enum Account {
-    /// List the users of the password file, and those of LDAP and OpenID Connect who have logged in
+    /// List the local users, those of the password file, and those of LDAP and OpenID Connect who have logged in
     #[command(alias = "ls", after_help = "flotillactl account list\nflotillactl account list ann")]
     List {
         /// Only accounts whose name or display name contains this text
@@ -158,7 +158,7 @@ fn show(details: &Details) -> anyhow::Result<()> {
     secrets(&details.secrets)
 }
 
-fn blocked(details: &Details) -> anyhow::Result<()> {
+pub(crate) fn blocked(details: &Details) -> anyhow::Result<()> {
     output::line(&format!("{} is blocked, and its logins have ended", name(&details.account)))?;
     output::lines("warning: ", &details.left_behind)?;
     output::lines("note: ", &details.notes)?;
@@ -166,7 +166,7 @@ fn blocked(details: &Details) -> anyhow::Result<()> {
     if details.secrets.iter().any(|secret| !secret.expired) {
         output::line("")?;
         output::line(
-            "The person may still know these secrets. Replace them with `flotillactl robot rotate` and a short --overlap, or end them with --secrets.",
+            "The person may still know these secrets. Replace them with `flotillactl robot rotate` and a short --overlap, or end them with `flotillactl account block NAME --secrets`.",
         )?;
     }
     Ok(())

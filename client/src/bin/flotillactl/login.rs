@@ -111,7 +111,7 @@ async fn log_in(node: &Node, Arguments { registry, username, password_stdin, .. 
     })
 }
 
-fn ask_for_name() -> io::Result<String> {
+pub(crate) fn ask_for_name() -> io::Result<String> {
     write!(io::stderr(), "User: ")?;
     Ok(io::stdin().lines().next().transpose()?.unwrap_or_default().trim().to_owned())
 }

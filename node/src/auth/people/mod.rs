@@ -204,6 +204,11 @@ impl People {
         self.passwords.as_ref().map(|passwords| &passwords.directory)
     }
 
+    /// The name in rules of the directory's user who logs in as `user`; `None` without a directory.
+    pub(super) fn directory_name(&self, user: &str) -> Option<String> {
+        self.directory().map(|directory| directory.name(user))
+    }
+
     pub(super) fn has(&self, source: &str) -> bool {
         self.is_directory(source) || self.provider().is_some_and(|provider| provider.name() == source)
     }

@@ -76,7 +76,7 @@ impl Access {
         let (source, bare) = user.split_once(':').filter(|(source, _)| people.has(source)).unwrap_or(("", &user));
         let mut tried = Vec::new();
         if self.known_users().is_some() && source.is_empty() {
-            let mut steps = Steps::at("auth.htpasswd");
+            let mut steps = Steps::at(if self.local_users().is_some() { "auth.local" } else { "auth.htpasswd" });
             tried.push((self.try_file(&mut steps, bare, password).await, steps));
         }
         if let Some(directory) = people.directory().filter(|_| source.is_empty() || people.is_directory(source)) {

@@ -73,7 +73,10 @@ impl Steward<'_> {
             details
                 .notes
                 .push("docker keeps this user's password, and sign-ins on the page are not recorded".to_owned());
-        } else if account.record.source.is_empty() && details.secrets.is_empty() {
+        } else if account.record.source.is_empty()
+            && details.secrets.is_empty()
+            && !super::users::is_removed(&account.record)
+        {
             details.notes.push("nobody is known by this name, so check it with `flotillactl access test`".to_owned());
         } else if let Some(provider) = people.provider()
             && !details.logins.is_empty()
@@ -130,7 +133,7 @@ impl Steward<'_> {
         Ok(person.key)
     }
 
-    async fn end_secrets(&self, account: &Account) -> Result<(), Error> {
+    pub(super) async fn end_secrets(&self, account: &Account) -> Result<(), Error> {
         for (name, before) in self.records.scan(View::robots).await? {
             let mut robot = before.clone();
             for secret in
@@ -146,7 +149,12 @@ impl Steward<'_> {
     }
 
     pub(crate) async fn unblock(&self, name: &str) -> Result<Details, StewardError> {
-        let key = self.find(name).await?.key;
+        let Account { key, record } = self.find(name).await?;
+        // That block is all that keeps an old line of a password file from working.
+        if super::users::is_removed(&record) {
+            let next = format!("to use the name again, run `flotillactl account release {key}`");
+            return Err(Error::Conflict(format!("the local user {key} was removed: {next}")).into());
+        }
         self.records.change(wire::BlockAccount { account: key.clone(), block: None }).await?;
         self.account(&key).await
     }
@@ -161,6 +169,12 @@ impl Steward<'_> {
             }
             None => {
                 let account = self.find(&name).await?;
+                if self.records.metadata.view()?.local_user(&name)?.is_some() {
+                    return Err(Error::Conflict(format!(
+                        "{name} is a local user: run `flotillactl user remove` first"
+                    ))
+                    .into());
+                }
                 if self.access.is_in_file(&name).await {
                     let next = "remove the line first; if it belongs to the successor already, use `account unblock`";
                     return Err(Error::Conflict(format!("the password file still has {name}: {next}")).into());
@@ -195,7 +209,7 @@ impl Steward<'_> {
     }
 
     /// A user of the password file needs no record, and neither does somebody who is only known by what they have left behind.
-    async fn find(&self, name: &str) -> Result<Account, StewardError> {
+    pub(super) async fn find(&self, name: &str) -> Result<Account, StewardError> {
         let name = self.normal_name(name);
         let is_in_file = self.access.is_in_file(&name).await;
         let view = self.records.view().await?;
@@ -250,7 +264,9 @@ fn describe(
         (Some(block), _) => ("blocked", block.reason.clone()),
         _ if is_in_file => ("active", String::new()),
         _ if record.standing() == Standing::Released => ("released", String::new()),
-        _ if source_of(account.name()).is_none() => ("refused", "the password file does not have this user".to_owned()),
+        _ if source_of(account.name()).is_none() => {
+            ("refused", "this is neither a local user nor in the password file".to_owned())
+        }
         _ if record.source.is_empty() => ("unconfirmed", "no login is recorded".to_owned()),
         (None, Ok(())) => ("active", String::new()),
         (None, Err(NotVerified::Ended(reason))) => ("refused", reason.to_owned()),

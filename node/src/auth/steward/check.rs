@@ -108,7 +108,7 @@ impl Steward<'_> {
         }
         match self.robot(user.strip_prefix(robots::PREFIX).unwrap_or(&user), is_visible).await {
             Err(Error::Unknown(_)) if !user.starts_with(robots::PREFIX) => {
-                let text = format!("the password file of this node has no user {user}{}", self.prefix_advice());
+                let text = format!("{} has no user {user}{}", self.user_sources(), self.prefix_advice());
                 let has_users = self.access.known_users().is_some() || !self.access.people().is_empty();
                 Ok((Caller::User(user.into()), Some(if has_users { Note::Refusal(text) } else { Note::Doubt(text) })))
             }

@@ -78,9 +78,7 @@ impl Steward<'_> {
                     .then(|| format!("`groups` has no such group{}", self.prefix_advice())),
                 (None, None) if template.as_literal().is_none() || self.access.is_in_file(name).await => None,
                 (None, None) if self.is_robot(name) => Some(format!("the robot is called `{}{name}`", robots::PREFIX)),
-                (None, None) => {
-                    Some(format!("the password file of this node has no such user{}", self.prefix_advice()))
-                }
+                (None, None) => Some(format!("{} has no such user{}", self.user_sources(), self.prefix_advice())),
             };
             match flaw {
                 Some(flaw) => warnings.push(Warning::about_name(name, format!("means nobody: {flaw}"))),

@@ -70,6 +70,12 @@ pub enum Proof {
         /// The groups of the caller that the policy named.
         groups: Vec<String>,
     },
+    /// The password of a local user.
+    #[non_exhaustive]
+    Password {
+        /// Changes with the password.
+        stamp: String,
+    },
 }
 
 impl Claims {

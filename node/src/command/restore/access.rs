@@ -6,11 +6,12 @@ use crate::{
         Htpasswd, Users as _,
         robots::{Ended, WorkingSecrets},
     },
+    clock,
     metadata::View,
     raft::offline::Restored,
 };
 use flotilla_client::progress::Done;
-use flotilla_proto::wire::metadata as wire;
+use flotilla_proto::{metadata::LOCAL_USERS_LEVEL, wire::metadata as wire};
 use std::collections::BTreeSet;
 
 /// Access at the end of the archive of the cluster that owns the store.
@@ -22,7 +23,8 @@ pub(super) struct Later {
     policy: Option<wire::Policy>,
     accounts: Vec<(String, wire::Person)>,
     secrets: WorkingSecrets,
-    /// The users of the password file.
+    local_users: Vec<(String, wire::LocalUser)>,
+    /// The local users, and those of the password file.
     users: BTreeSet<String>,
 }
 
@@ -40,13 +42,25 @@ impl Later {
             let accounts = if view.has_accounts()? { view.people("", "", usize::MAX)? } else { Vec::new() };
             let is_closed = view.cluster()?.access.is_some();
             let secrets = WorkingSecrets::of(view)?;
-            Ok(Self { is_known: true, is_closed, policy: view.policy()?, accounts, secrets, ..Self::default() })
+            let local_users = view.local_users()?;
+            Ok(Self {
+                is_known: true,
+                is_closed,
+                policy: view.policy()?,
+                accounts,
+                secrets,
+                local_users,
+                ..Self::default()
+            })
         };
-        Self { users: users_of_file(config).await, ..drill::peek(&newest, read).await.unwrap_or_default() }
+        let mut later = drill::peek(&newest, read).await.unwrap_or_default();
+        later.users = users_of_file(config).await;
+        later.users.extend(later.local_users.iter().map(|(name, _)| name.clone()));
+        later
     }
 
     /// Changes the restored state. Returns warnings for the operator.
-    pub(super) fn carry_over(self, state: &Restored) -> anyhow::Result<Vec<String>> {
+    pub(super) fn carry_over(mut self, state: &Restored) -> anyhow::Result<Vec<String>> {
         let mut warnings = Vec::new();
         if !self.is_known && state.view()?.cluster()?.access.is_some() {
             let warning =
@@ -59,6 +73,7 @@ impl Later {
                 warnings.push("this moment is before the first policy, so the last one stays in force".to_owned());
             }
         }
+        warnings.extend(self.disable_successors(&state.view()?)?);
         if !self.accounts.is_empty() && state.view()?.has_accounts()? {
             state.replace_accounts(&self.accounts)?;
         } else {
@@ -69,6 +84,7 @@ impl Later {
                 ));
             }
         }
+        warnings.extend(self.carry_over_local_users(state)?);
         if self.is_known {
             let ended = self.secrets.end_revived(&state.view()?, &self.users)?;
             for Ended { name, record, leavers } in ended {
@@ -81,6 +97,54 @@ impl Later {
             }
         }
         Ok(warnings)
+    }
+
+    /// Blocks the local users whose name was released after the restored moment. The restored policy means its former holder.
+    fn disable_successors(&mut self, restored: &View) -> anyhow::Result<Vec<String>> {
+        let local: BTreeSet<&String> = self.local_users.iter().map(|(name, _)| name).collect();
+        let mut warnings = Vec::new();
+        for (name, account) in self.accounts.iter_mut().filter(|(name, _)| local.contains(name)) {
+            let restored_revision = restored.person(name)?.map_or(0, |account| account.revision);
+            let was_released_later =
+                account.standing() == wire::Standing::Released && account.revision > restored_revision;
+            if was_released_later && account.block.is_none() {
+                let reason = "the restored policy may mean an earlier user with this name".to_owned();
+                account.block = Some(wire::AccountBlock { at_wall: clock::wall_ms(), reason });
+                warnings.push(format!(
+                    "{name} is disabled, because the name has passed to another person after this moment: check its permissions in \
+                     the policy, then run `flotillactl user enable {name}`"
+                ));
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Local users keep their latest passwords, and removed ones stay removed. Returns a warning if that makes a difference, or is
+    /// not possible.
+    fn carry_over_local_users(&self, state: &Restored) -> anyhow::Result<Option<String>> {
+        let view = state.view()?;
+        let restored = view.local_users()?;
+        let can_store_users = view.cluster()?.feature_level >= LOCAL_USERS_LEVEL;
+        drop(view);
+
+        if !self.is_known {
+            let warning = "local users have the passwords of this moment, and those who were removed later are back: check \
+                           `flotillactl user list`";
+            return Ok((!restored.is_empty()).then(|| warning.to_owned()));
+        }
+        if restored == self.local_users {
+            return Ok(None);
+        }
+        if !can_store_users {
+            let warning = "this moment is before the local users, so the passwords of the password file work again: run \
+                           `flotillactl cluster upgrade`, then import or add the users again";
+            return Ok(Some(warning.to_owned()));
+        }
+
+        state.replace_local_users(&self.local_users)?;
+        let warning = "local users were added, removed or given new passwords after this moment, and these changes stay: if you \
+                       restore because of a break-in, check `flotillactl user list`";
+        Ok(Some(warning.to_owned()))
     }
 }
 

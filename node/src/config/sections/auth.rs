@@ -9,6 +9,14 @@ use crate::config::{
 use serde_json::Value;
 use std::path::PathBuf;
 
+/// Section `auth.local`.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LocalUsers {
+    /// `enabled`
+    pub enabled: bool,
+}
+
 /// Section `auth.htpasswd`.
 #[derive(Clone, Debug)]
 pub struct Htpasswd {
@@ -37,9 +45,12 @@ pub struct TokenAuth {
     pub redirect_path: Option<String>,
 }
 
-const AUTH: &str = "use `auth.htpasswd`, `auth.ldap`, `auth.oidc` or `auth.token`, authenticate clients at a proxy, or set `auth: none`";
+const AUTH: &str = "use `auth.local`, `auth.htpasswd`, `auth.ldap`, `auth.oidc` or `auth.token`, authenticate clients at a proxy, or set `auth: none`";
 
 pub(in crate::config) const KEYS: &[Key] = keys! {
+    /// store users and their passwords in the cluster, and manage them with `flotillactl user` or the web UI. A local user
+    /// takes precedence over a line of `auth.htpasswd.path` with the same name
+    key("auth.local.enabled", "false");
     /// text that some clients show in their password prompt
     key("auth.htpasswd.realm", "registry");
     /// password file, created by `htpasswd -B` (bcrypt only); reloaded when it changes. `access.rules` defines the
@@ -92,6 +103,10 @@ impl Kind for Vec<SigningAlgorithm> {
 }
 
 impl Loader {
+    pub(super) fn local_users(&self) -> LocalUsers {
+        LocalUsers { enabled: self.read("auth.local.enabled") }
+    }
+
     pub(super) fn htpasswd(&self) -> Option<Htpasswd> {
         let realm: String = self.read("auth.htpasswd.realm");
         let path: Option<PathBuf> = self.read("auth.htpasswd.path");

@@ -99,6 +99,7 @@ impl Config {
         }
         let (storage, cluster) = (loader.storage(), loader.cluster());
         let (htpasswd, token) = (loader.htpasswd(), loader.token());
+        let local_users = loader.local_users();
         let workloads = loader.workloads(token.is_some());
         let web = web::Web::read(loader);
         let (ldap, oidc) = (loader.ldap(), loader.oidc(web.ui));
@@ -106,7 +107,7 @@ impl Config {
         let people: Vec<_> = directory.chain(oidc.iter().map(|oidc| ("auth.oidc", &oidc.source.name))).collect();
         loader.check_sources(&people, &workloads, token.is_some());
         let access = loader.access(access::Sources {
-            file: htpasswd.is_some(),
+            file: htpasswd.is_some() || local_users.enabled,
             people: !people.is_empty(),
             tokens: token.is_some(),
             workloads: !workloads.is_empty(),
@@ -148,6 +149,7 @@ impl Config {
             ldap,
             oidc,
             htpasswd,
+            local_users,
             token,
             workloads,
             health: loader.health(),

@@ -27,7 +27,7 @@ use flotilla_proto::admin::{
 };
 use http::Response;
 
-const INCOMPLETE: Error = Error::Parameter("the form is not complete: load the page again");
+pub(super) const INCOMPLETE: Error = Error::Parameter("the form is not complete: load the page again");
 /// Number of events in a page, and of requests in which it looks for them.
 const EVENTS_MAX: usize = 100;
 const EVENT_REQUESTS_MAX: usize = 20;
@@ -44,6 +44,7 @@ impl Page<'_> {
     pub(super) async fn admin(&self, section: Section) -> Answer {
         match section {
             Section::Accounts => self.accounts().await,
+            Section::Users => self.users().await,
             Section::Policy => self.policy().await,
             Section::Cache => self.cache().await,
             Section::Replication => self.replication().await,
@@ -58,7 +59,7 @@ impl Page<'_> {
         self.call.front.access().policy().role(self.caller) == Role::Admin
     }
 
-    fn is_ticked(&self, name: &str) -> bool {
+    pub(super) fn is_ticked(&self, name: &str) -> bool {
         !self.field(name).is_empty()
     }
 
@@ -70,7 +71,7 @@ impl Page<'_> {
         self.field("owners").lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
     }
 
-    async fn show_section(
+    pub(super) async fn show_section(
         &self,
         section: Section,
         error: Option<Error>,
@@ -174,7 +175,7 @@ impl Page<'_> {
         self.ask(request).await
     }
 
-    async fn is_own_account(&self, name_or_id: &str) -> bool {
+    pub(super) async fn is_own_account(&self, name_or_id: &str) -> bool {
         let details = self.account_details(name_or_id).await;
         details.is_ok_and(|details| self.caller.name() == Some(&details.account.name))
     }

@@ -34,6 +34,13 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
     if path == "openapi.json" && is_read(&call.head.method) {
         return Ok(json(&*OPENAPI));
     }
+    if path == "password" {
+        return match call.head.method {
+            Method::POST if call.is_from_our_page() == Some(false) => Err(Error::ForeignPage),
+            Method::POST => call.password_as_json().await,
+            _ => Err(Error::Method { allow: "POST" }),
+        };
+    }
     let target = Target::of_api(path)?;
     let gives_secret = call.head.method == Method::POST
         && matches!(target, Target::Robots(RobotAction::All | RobotAction::Rotate))

@@ -14,6 +14,7 @@ mod findings;
 mod logins;
 mod namespace;
 mod operations;
+mod password;
 mod repository;
 mod robots;
 mod running;
@@ -21,6 +22,7 @@ mod scans;
 mod sign_in;
 mod target;
 pub(super) mod ui;
+mod users;
 
 pub(super) use call::Call;
 

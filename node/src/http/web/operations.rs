@@ -40,7 +40,7 @@ pub(super) const ROLE_LIMIT: (usize, &str) = (4 << 20, "the body is larger than 
 
 /// True if the answer is a secret. Then the source of a person is asked again first.
 pub(super) fn gives_secret(operation: Operation) -> bool {
-    matches!(operation.name, "CreateRobot" | "RotateRobot")
+    matches!(operation.name, "CreateRobot" | "RotateRobot" | "AddUser" | "ResetPassword")
 }
 
 fn internal(cause: impl ToString) -> Error {

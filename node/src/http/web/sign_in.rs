@@ -10,10 +10,11 @@ use super::{
 use crate::{
     auth::{
         Begun, Caller, Login, Logins, NotVerified, Person, StoredLogins,
+        local_users::MUST_CHANGE,
         people::{Callback, Freshness, Provider, SignInError},
     },
     http::{audit::Act, body::Body, error::Error, headers, query::Query, v2::endpoint::PathError},
-    web::{Frame, forms},
+    web::{Frame, forms, password},
 };
 use http::{Response, StatusCode, header};
 use std::{sync::Arc, time::Duration};
@@ -107,7 +108,7 @@ impl Call<'_> {
             };
         }
         let Some((logins, users)) = self.web.logins.as_ref().zip(access.known_users()) else { return Ok(nobody) };
-        let login = logins.check(users, cookie).await?;
+        let login = logins.check(users, cookie).await?.filter(|login| access.admit_user(login.user.clone()).is_ok());
         Ok(login.map_or(nobody, |login| Reader { caller: Caller::User(login.user.clone()), login: Some(login) }))
     }
 
@@ -118,11 +119,22 @@ impl Call<'_> {
         }
         let Some(typed) = typed else { return self.form(frame, None) };
         let [user, password] = ["user", "password"].map(|name| typed.get(name).unwrap_or_default());
-        let cookie = self.by_password(&user, &password).await;
+        self.sign_in_with(frame, &user, &password).await
+    }
+
+    pub(super) async fn sign_in_with(&self, frame: &Frame, user: &str, password: &str) -> Response<Body> {
+        let cookie = self.by_password(user, password).await;
         if cookie.is_err() {
-            self.who.claims_to_be(self.front.access().known_user(user).await);
+            self.who.claims_to_be(self.front.access().known_user(user.to_owned()).await);
         }
-        self.conclude(frame, cookie).await
+
+        let must_change = cookie.as_ref().is_err_and(|refused| *refused == refusal(MUST_CHANGE));
+        let response = self.conclude(frame, cookie).await;
+        if must_change {
+            see_other(&frame.query(password::PATH, &[("user", user), ("next", &frame.here)]))
+        } else {
+            response
+        }
     }
 
     /// The value and the life of the cookie for a password.
@@ -135,7 +147,7 @@ impl Call<'_> {
         let (logins, users) =
             self.web.logins.as_ref().zip(access.known_users()).ok_or_else(|| refusal(NotVerified::Wrong))?;
         let token = logins.begin(users, user, password, client).await.map_err(refusal)?;
-        self.who.is(&Caller::User(user.into()));
+        self.who.is(&access.admit_user(user.into()).map_err(refusal)?);
         Ok((token, Logins::LIFE))
     }
 

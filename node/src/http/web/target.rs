@@ -32,6 +32,7 @@ pub(super) enum Work {
     Overview,
     Admin(Section),
     OwnAccess,
+    EditRobot,
     Namespaces,
     /// With the name of the tab.
     Namespace(String, String),
@@ -52,6 +53,7 @@ impl Work {
             "overview" if rest.is_empty() => Self::Overview,
             "admin" => Self::Admin(Section::named(rest).ok_or(PathError::NotFound)?),
             "me" if rest.is_empty() => Self::OwnAccess,
+            "robots" if rest == "edit" => Self::EditRobot,
             "namespaces" if rest.is_empty() => Self::Namespaces,
             "namespaces" => {
                 let (name, tab) = rest.split_once('/').unwrap_or((rest, ""));
@@ -179,7 +181,14 @@ impl Target {
             | Self::Scan(None)
             | Self::Running(_)
             | Self::Operation(_)
-            | Self::Work(Work::Overview | Work::Admin(_) | Work::OwnAccess | Work::Namespaces | Work::Namespace(..))
+            | Self::Work(
+                Work::Overview
+                | Work::Admin(_)
+                | Work::OwnAccess
+                | Work::EditRobot
+                | Work::Namespaces
+                | Work::Namespace(..),
+            )
             | Self::Robots(_)
             | Self::Logins
             | Self::EndLogin => None,

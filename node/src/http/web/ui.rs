@@ -18,7 +18,7 @@ use crate::{
         v2::endpoint::PathError,
     },
     registry,
-    web::{Frame, Slots, admin::Section, assets, forms, logins, overview, own_access, robots},
+    web::{Frame, Slots, admin::Section, assets, forms, logins, overview, own_access, password, robots},
 };
 use flotilla_proto::{
     admin::{namespaces::namespace_of, overview::GetOverview, own_access::GetOwnAccess},
@@ -44,7 +44,12 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
     let here = match call.head.uri.query() {
         _ if matches!(target, Ok(Target::Robots(_))) => robots::PATH.to_owned(),
         _ if matches!(target, Ok(Target::Logins | Target::EndLogin)) => logins::PATH.to_owned(),
-        _ if is_post && matches!(target, Ok(Target::Work(Work::Namespaces | Work::Namespace(..) | Work::Admin(_)))) => {
+        _ if is_post
+            && matches!(
+                target,
+                Ok(Target::Work(Work::Namespaces | Work::Namespace(..) | Work::Admin(_) | Work::EditRobot))
+            ) =>
+        {
             path.to_owned()
         }
         _ if is_post => repository.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -98,11 +103,12 @@ impl Visit<'_> {
             false => call.head.uri.query().unwrap_or_default().replace('+', "%20"),
         };
         let form = Query::of_form(&fields);
-        if [SIGN_IN, forms::PROVIDER].contains(&path) {
+        if [SIGN_IN, forms::PROVIDER, password::PATH].contains(&path) {
             self.frame.here = sign_in::next(Query::of(&call.head.uri).get("next"));
         }
         match path {
             SIGN_IN => return Ok(call.sign_in(&self.frame, self.is_post.then_some(form)).await),
+            password::PATH => return Ok(call.password_as_page(&self.frame, form, self.is_post).await),
             forms::PROVIDER => return call.leave_for_provider(&self.frame).await,
             CALLBACK => return call.return_from_provider(&mut self.frame, form).await,
             _ => {}
@@ -179,13 +185,16 @@ impl Visit<'_> {
         match work {
             Work::Overview => {
                 let found = page.ask(GetOverview {}).await?;
-                page.show(None, move |frame, _| overview::page(frame, &found)).await
+                let expiring = page.expiring_robots().await?;
+                page.show(None, move |frame, _| overview::page(frame, &found, &expiring)).await
             }
             Work::Admin(section) => page.admin(section).await,
             Work::OwnAccess => {
                 let access = page.ask(GetOwnAccess::default()).await?;
-                page.show(None, move |frame, _| own_access::page(frame, &access)).await
+                let has_password = self.call.front.access().is_local_user(caller);
+                page.show(None, move |frame, _| own_access::page(frame, &access, has_password)).await
             }
+            Work::EditRobot => page.edit_robot().await,
             Work::Namespaces => page.namespaces().await,
             Work::Namespace(name, tab) => page.namespace(&name, &tab).await,
             Work::About(name) => page.about(&name).await,

@@ -8,7 +8,7 @@ use crate::{
         View,
         state::{
             LaterPurges, TablesError, TablesMut, accounts::replace_accounts, change_cluster, keep_closed,
-            repeat_purges, replace_robot,
+            repeat_purges, replace_local_users, replace_robot,
         },
     },
     raft::{
@@ -223,6 +223,11 @@ impl Restored {
     /// Gives the state the accounts of a later moment.
     pub(crate) fn replace_accounts(&self, later: &[(String, meta::Person)]) -> Result<(), Error> {
         self.change_tables(|tables| replace_accounts(tables, later))
+    }
+
+    /// Gives the state the local users of a later moment.
+    pub(crate) fn replace_local_users(&self, later: &[(String, meta::LocalUser)]) -> Result<(), Error> {
+        self.change_tables(|tables| replace_local_users(tables, later))
     }
 
     /// Replaces the record of a robot by one whose secrets have the same hashes.

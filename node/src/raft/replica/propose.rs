@@ -107,8 +107,9 @@ fn is_large(operation: &Bytes) -> bool {
     operation.len() > LARGE_BYTES
 }
 
-/// True for an encoded `Operation` that an operator needs to delete blobs. That includes the upgrade to the feature level of purges.
-fn helps_to_free_space(operation: &Bytes) -> bool {
+/// True for an encoded `Operation` that an operator needs even on a full disk: to delete blobs, which includes the upgrade to the
+/// feature level of purges, or to lock somebody out and let an admin in.
+fn may_use_reserve(operation: &Bytes) -> bool {
     let command = meta::Operation::decode(operation.clone()).ok().and_then(|operation| operation.command?.kind);
     matches!(
         command,
@@ -125,15 +126,17 @@ fn helps_to_free_space(operation: &Bytes) -> bool {
                 | Command::StartDelete(_)
                 | Command::DeletesDone(_)
                 | Command::SetGcMode(_)
+                | Command::BlockAccount(_)
+                | Command::SetUsers(_)
                 | Command::RaiseFeatureLevel(_)
         )
     )
 }
 
-/// A large change gets its own batch, so that no other change waits for its turn. On a full disk, so does one that frees space,
+/// A large change gets its own batch, so that no other change waits for its turn. On a full disk, so does one that may use the reserve,
 /// because a batch with any other is rejected.
 fn needs_own_batch(replica: &Replica, operation: &Bytes) -> bool {
-    is_large(operation) || replica.disk.is_full() && helps_to_free_space(operation)
+    is_large(operation) || replica.disk.is_full() && may_use_reserve(operation)
 }
 
 impl Proposer {
@@ -356,7 +359,7 @@ async fn write(replica: &Replica, operations: &[Bytes]) -> Result<Option<(Vec<By
             return Ok(None);
         }
         // Blobs may have filled the volume. The reserved space then lets the operator delete them.
-        if replica.is_disk_spent() || !operations.iter().all(helps_to_free_space) {
+        if replica.is_disk_spent() || !operations.iter().all(may_use_reserve) {
             return Err(Error::Full);
         }
     }

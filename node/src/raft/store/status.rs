@@ -247,7 +247,15 @@ impl RaftStore {
 
     /// Tells the other nodes of reloaded settings.
     pub(crate) fn set_fingerprints(&self, fingerprints: crate::config::Fingerprints) {
-        *self.host.settings.write() = fingerprints;
+        let mut settings = self.host.settings.write();
+        let password_file = settings.keys.get(crate::config::Fingerprints::PASSWORD_FILE).copied();
+        *settings = fingerprints.with_password_file(password_file);
+    }
+
+    /// Tells the other nodes of changed users in the password file.
+    pub(crate) fn set_password_file_fingerprint(&self, content: u64) {
+        let mut settings = self.host.settings.write();
+        *settings = settings.with_password_file(Some(content));
     }
 
     /// Fingerprints by key, from the settings in the answer of a member.

@@ -52,7 +52,7 @@ impl AdminPage<'_> {
                 (self.block_form(None))
             }
         };
-        self.write("Accounts", "Users of the password file, and people who have logged in.", &content)
+        self.write("Accounts", "Local users, users of the password file, and people who have logged in.", &content)
     }
 
     pub(crate) fn account(&self, details: &Details) -> Markup {

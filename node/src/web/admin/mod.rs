@@ -5,6 +5,7 @@ mod ownership;
 mod policy;
 mod services;
 mod storage;
+mod users;
 
 pub(crate) use policy::Draft;
 pub(crate) use services::EventSearch;
@@ -26,6 +27,7 @@ pub(crate) const KEPT_FIELDS: [&str; 8] =
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Section {
     Accounts,
+    Users,
     Policy,
     Cache,
     Replication,
@@ -37,8 +39,9 @@ pub(crate) enum Section {
 }
 
 /// Each section with the end of its path, and its title.
-const SECTIONS: [(Section, &str, &str); 8] = [
+const SECTIONS: [(Section, &str, &str); 9] = [
     (Section::Accounts, "accounts", "Accounts"),
+    (Section::Users, "users", "Local users"),
     (Section::Policy, "policy", "Policy"),
     (Section::Cache, "cache", "Cache"),
     (Section::Replication, "replication", "Replication"),

@@ -1,0 +1,282 @@
+//! `flotillactl user`: adds, imports, lists and removes local users, and resets their passwords.
+//!
+//! A local user wins over every other source of the same login name, and gets all that the policy gives to that name. So a name
+//! that somebody else may have is refused ([`TakenNames`]).
+
+use super::{Steward, StewardError};
+use crate::{
+    auth::{
+        htpasswd::{Entries, stamp_of},
+        local_users::{LocalUsers, hash_password},
+        records::Error,
+    },
+    clock,
+    metadata::{self, View},
+};
+use flotilla_proto::{
+    admin::{
+        access::Password,
+        accounts::Details,
+        users::{AddUser, ImportUsers, ImportedUsers, RemoveUser, ResetPassword, User, UserCredentials},
+    },
+    browse::Time,
+    metadata::{LOCAL_USERS_LEVEL, WORK_MAX},
+    wire::metadata::{self as wire, Standing},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+const USERS_MAX: usize = 10_000;
+const NAME_BYTES_MAX: usize = 128;
+/// The reason of the block that stands for a removed user. It is stored, so it must not change.
+const REMOVED: &str = "the local user was removed";
+
+/// The names that the metadata knows.
+#[derive(Default)]
+struct TakenNames {
+    local: BTreeSet<String>,
+    blocked: BTreeSet<String>,
+    /// The accounts from LDAP and OpenID Connect, by their name in lower case and without its source.
+    external: BTreeMap<String, String>,
+}
+
+impl TakenNames {
+    fn read(view: &View) -> Result<Self, metadata::Error> {
+        let mut taken =
+            Self { local: view.local_users()?.into_iter().map(|(name, _)| name).collect(), ..Self::default() };
+        view.each_account(|account| {
+            let name = account.name().to_owned();
+            match name.split_once(':') {
+                Some((_, bare)) if account.record.standing() != Standing::Released => {
+                    taken.external.insert(bare.to_lowercase(), name.clone());
+                }
+                None if account.record.block.is_some() => {
+                    taken.blocked.insert(name);
+                }
+                Some(_) | None => {}
+            }
+            Ok(())
+        })?;
+        Ok(taken)
+    }
+
+    fn ensure_room(&self, new_users: usize) -> Result<(), Error> {
+        if self.local.len() + new_users > USERS_MAX {
+            return Err(Error::Conflict(format!(
+                "a cluster has at most {USERS_MAX} local users: use LDAP or OpenID Connect"
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl Steward<'_> {
+    /// Fails unless local users are enabled. Waits for all earlier changes.
+    async fn local_users(&self) -> Result<&LocalUsers, Error> {
+        let disabled = "local users are not enabled: set auth.local.enabled on all nodes (docs/users.md)";
+        let users = self.access.local_users().ok_or_else(|| Error::Conflict(disabled.to_owned()))?;
+        self.records.view().await?;
+        self.records.ensure_level(LOCAL_USERS_LEVEL)?;
+        Ok(users)
+    }
+
+    pub(crate) async fn list_users(&self) -> Result<Vec<User>, Error> {
+        self.local_users().await?;
+        let list = |view: &View| view.local_users()?.iter().map(|(name, user)| describe(view, name, user)).collect();
+        Ok(self.records.scan(list).await?)
+    }
+
+    pub(crate) async fn add_user(&self, request: AddUser) -> Result<UserCredentials, Error> {
+        let AddUser { name, password, permanent, force, .. } = request;
+        let users = self.local_users().await?;
+        check_new_name(&name)?;
+
+        let taken = self.records.scan(TakenNames::read).await?;
+        taken.ensure_room(1)?;
+        if taken.local.contains(&name) {
+            return Err(Error::Conflict(format!("the local user {name} exists already")));
+        }
+        let known = self.access.users_of_file().await;
+        let is_lookalike = |other: &&String| **other != name && other.eq_ignore_ascii_case(&name);
+        if let Some(other) = known.iter().chain(&taken.blocked).find(is_lookalike) {
+            return Err(Error::Conflict(format!("the name {other} is taken, and differs only in letter case")));
+        }
+        self.ensure_name_is_free(users, &taken, &name, None, force).await?;
+
+        let new = wire::LocalUser { created_wall: clock::wall_ms(), ..wire::LocalUser::default() };
+        self.set_password(users, name, new, password, permanent).await
+    }
+
+    pub(crate) async fn reset_password(&self, request: ResetPassword) -> Result<UserCredentials, Error> {
+        let ResetPassword { name, password, permanent, .. } = request;
+        let users = self.local_users().await?;
+        let record = self.existing_user(&name)?;
+        self.set_password(users, name, record, password, permanent).await
+    }
+
+    /// `before` has no hash for a new user.
+    async fn set_password(
+        &self,
+        users: &LocalUsers,
+        name: String,
+        before: wire::LocalUser,
+        chosen: Option<Password>,
+        is_permanent: bool,
+    ) -> Result<UserCredentials, Error> {
+        let is_generated = chosen.is_none();
+        let password = chosen.unwrap_or_else(|| Password(hex::encode(rand::random::<[u8; 12]>())));
+        let user = wire::LocalUser {
+            password_hash: hash_password(password.0.clone()).await?,
+            is_initial: !is_permanent,
+            created_wall: before.created_wall,
+            changed_wall: clock::wall_ms(),
+        };
+
+        let mut credentials = UserCredentials::default();
+        credentials.user = describe(&self.records.metadata.view()?, &name, &user)?;
+        credentials.password = is_generated.then_some(password);
+        users
+            .apply(wire::UserChange { name, expected_hash: before.password_hash, user: Some(user), block: None })
+            .await?;
+        Ok(credentials)
+    }
+
+    pub(crate) async fn remove_user(&self, request: RemoveUser) -> Result<Details, StewardError> {
+        let RemoveUser { name, ends_secrets, .. } = request;
+        let users = self.local_users().await?;
+        let expected_hash = self.existing_user(&name)?.password_hash;
+
+        // Without the block, a line in the password file of some node would let the user in again.
+        let block = wire::AccountBlock { at_wall: clock::wall_ms(), reason: REMOVED.to_owned() };
+        users.apply(wire::UserChange { name: name.clone(), expected_hash, user: None, block: Some(block) }).await?;
+        if ends_secrets {
+            self.end_secrets(&self.find(&name).await?).await?;
+        }
+        self.account(&name).await
+    }
+
+    pub(crate) async fn import_users(&self, request: ImportUsers) -> Result<ImportedUsers, Error> {
+        let users = self.local_users().await?;
+        let Entries { hashes, ignored_lines } = Entries::parse(&request.htpasswd.0);
+        if hashes.is_empty() {
+            return Err(Error::Invalid("the file has no line of the form user:bcrypt-hash (htpasswd -B)".to_owned()));
+        }
+        if hashes.len() + ignored_lines.len() > USERS_MAX {
+            return Err(Error::Invalid(format!("the file has more than {USERS_MAX} entries")));
+        }
+        let taken = self.records.scan(TakenNames::read).await?;
+
+        // An ignored line is not quoted, because it may be a password in clear text.
+        let mut result = ImportedUsers::default();
+        result.skipped.extend(ignored_lines.iter().map(|number| format!("line {number} has no bcrypt hash")));
+        let mut changes = Vec::new();
+        for (name, password_hash) in hashes {
+            if taken.local.contains(&name) {
+                result.existing.push(name);
+                continue;
+            }
+            match self.ensure_name_is_free(users, &taken, &name, Some(&password_hash), request.force).await {
+                Ok(()) => {
+                    let user = wire::LocalUser { password_hash, created_wall: clock::wall_ms(), ..Default::default() };
+                    changes.push(wire::UserChange { name, user: Some(user), ..wire::UserChange::default() });
+                }
+                Err(refusal) => result.skipped.push(refusal.to_string()),
+            }
+        }
+
+        taken.ensure_room(changes.len())?;
+        for chunk in changes.chunks(WORK_MAX) {
+            if self.records.change(wire::SetUsers { changes: chunk.to_vec() }).await? < chunk.len() as u64 {
+                return Err(Error::Conflict(
+                    "somebody else has just added one of these users: import the file again".to_owned(),
+                ));
+            }
+        }
+        result.imported = changes.into_iter().map(|change| change.name).collect();
+        Ok(result)
+    }
+
+    fn existing_user(&self, name: &str) -> Result<wire::LocalUser, Error> {
+        let record = self.records.metadata.view()?.local_user(name)?;
+        record.ok_or_else(|| Error::Unknown(format!("there is no local user {name}: see `flotillactl user list`")))
+    }
+
+    /// `imported_hash` is set for a line of an imported file.
+    async fn ensure_name_is_free(
+        &self,
+        users: &LocalUsers,
+        taken: &TakenNames,
+        name: &str,
+        imported_hash: Option<&str>,
+        force: bool,
+    ) -> Result<(), Error> {
+        if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
+            return Err(Error::Invalid(format!("a name needs 1 to {NAME_BYTES_MAX} bytes, and no control characters")));
+        }
+        if taken.blocked.contains(name) {
+            return Err(Error::Conflict(format!(
+                "{name} belongs to a removed or blocked account. Check which permissions the policy gives to this name, then free \
+                 it with `flotillactl account release {name}`"
+            )));
+        }
+        if self.robots.imported_name(name).is_some() {
+            return Err(Error::Conflict(format!("{name} is the login of an imported robot")));
+        }
+
+        if !force && let Some(holder) = self.other_holder(users, taken, name, imported_hash).await {
+            return Err(Error::Conflict(format!("{holder}. Choose another name, or add --force to take this one")));
+        }
+        Ok(())
+    }
+
+    /// Describes the source that has, or may have, another person with this login name.
+    async fn other_holder(
+        &self,
+        users: &LocalUsers,
+        taken: &TakenNames,
+        name: &str,
+        imported_hash: Option<&str>,
+    ) -> Option<String> {
+        if let Some(file) = users.file()
+            && let Some(stamp) = file.stamp(name).await
+        {
+            return match imported_hash {
+                Some(hash) if stamp_of(hash) == stamp => None,
+                Some(_) => Some(format!("the password file of this node has another hash for {name}")),
+                None => Some(format!("the password file has a user {name}, whom `flotillactl user import` would keep")),
+            };
+        }
+        if let Some(account) = taken.external.get(&name.to_lowercase()) {
+            return Some(format!("the account {account} has the same login name"));
+        }
+
+        let people = self.access.people();
+        match people.find_user(&people.directory_name(name)?).await {
+            Ok(Ok(person)) => Some(format!("the LDAP user {} logs in as {name}, and would be locked out", person.name)),
+            Ok(Err(_absent)) => None,
+            Err(error) => Some(format!("LDAP cannot be asked if it has a user {name} ({error:#})")),
+        }
+    }
+}
+
+pub(super) fn is_removed(account: &wire::Person) -> bool {
+    account.block.as_ref().is_some_and(|block| block.reason == REMOVED)
+}
+
+/// An imported name only has to be one that a password file allows.
+fn check_new_name(name: &str) -> Result<(), Error> {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "._-@+$".contains(letter);
+    if name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.chars().all(is_allowed) {
+        return Ok(());
+    }
+    Err(Error::Invalid("a name begins with a letter or a digit, and may also contain . _ - @ + and $".to_owned()))
+}
+
+fn describe(view: &View, name: &str, record: &wire::LocalUser) -> Result<User, metadata::Error> {
+    let mut user = User::default();
+    name.clone_into(&mut user.name);
+    user.disabled = view.person(name)?.is_some_and(|account| account.block.is_some());
+    user.must_change_password = record.is_initial;
+    user.created = Time(record.created_wall);
+    user.password_changed = (record.changed_wall > 0).then_some(Time(record.changed_wall));
+    Ok(user)
+}

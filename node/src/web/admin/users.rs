@@ -1,0 +1,121 @@
+//! The local users, and the forms that add and change them.
+
+use super::{AdminPage, Section};
+use crate::web::{
+    frame::command,
+    password, sentences,
+    words::{ago, count},
+};
+use flotilla_client::text::visible;
+use flotilla_proto::admin::users::{User, UserCredentials};
+use maud::{Markup, html};
+
+const ROWS_MAX: usize = 200;
+const TITLE: &str = "Local users";
+const ABOUT: &str = "People whose passwords the registry stores. The policy gives them their permissions.";
+
+impl AdminPage<'_> {
+    /// `users` is the reason if there can be none.
+    pub(crate) fn users(&self, filter: &str, users: &Result<Vec<User>, String>) -> Markup {
+        let users = match users {
+            Ok(users) => users,
+            Err(reason) => return self.write(TITLE, ABOUT, &html! { p.card.text { (sentences::message(reason)) } }),
+        };
+        let lower_filter = filter.to_lowercase();
+        let found: Vec<&User> = users.iter().filter(|user| user.name.to_lowercase().contains(&lower_filter)).collect();
+        let hidden = found.len().saturating_sub(ROWS_MAX) as u64;
+
+        let content = html! {
+            div.two[self.edits] {
+                div.card {
+                    form.bar.filter action=(self.link(&[])) {
+                        input type="text" name="text" value=(filter) aria-label="Part of a name" placeholder="Part of a name";
+                        button.btn { "Filter" }
+                    }
+                    ul.plain {
+                        @for user in found.iter().take(ROWS_MAX) { (self.user_row(user)) }
+                        @if found.is_empty() { li { "No users found." } }
+                        @if hidden > 0 { li.soft { "Use the filter to find " (count(hidden, "more user")) "." } }
+                    }
+                }
+                (self.add_user_form())
+            }
+        };
+        self.write(TITLE, ABOUT, &content)
+    }
+
+    fn user_row(&self, user: &User) -> Markup {
+        let button = |action: &str, text: &str| {
+            let button = html! { button.btn aria-label={ (text) ": " (visible(&user.name)) } { (text) } };
+            self.form("", &[("action", action), ("name", &user.name)], &button)
+        };
+        html! { li {
+            div {
+                a href=(self.frame.query(&Section::Accounts.path(), &[("account", &user.name)])) { (visible(&user.name)) }
+                @if user.disabled { " " span.tag.bad { "disabled" } }
+                @if user.must_change_password { " " span.tag.warn { "initial password" } }
+                small { @match user.password_changed {
+                    Some(time) => { "password set " (ago(time)) }
+                    None => { "imported " (ago(user.created)) }
+                } }
+            }
+            (button("reset", "Reset password"))
+            @if user.disabled { (button("enable", "Enable")) } @else { (button("disable", "Disable")) }
+            (button("remove", "Remove"))
+        } }
+    }
+
+    fn add_user_form(&self) -> Markup {
+        let fields = html! {
+            h2 { "Add a user" }
+            div.text {
+                label {
+                    "Name"
+                    input type="text" name="name" value=(self.typed("name")) autocapitalize="none" spellcheck="false" required;
+                    small { "The user gets an initial password, and must replace it at the first sign-in." }
+                }
+                label { (self.checkbox("force")) " Even if the password file, LDAP or OpenID Connect has this name" }
+                button.btn.main { "Add user" }
+            }
+        };
+        self.form("card", &[("action", "add")], &fields)
+    }
+
+    /// Asks before a user is removed, or else before their password is reset.
+    pub(crate) fn confirm_user_change(&self, name: &str, is_removal: bool) -> Markup {
+        let (action, button) = if is_removal { ("remove", "Remove") } else { ("reset", "Reset password") };
+        let fields = html! {
+            @if is_removal {
+                h2 { "Remove " (visible(name)) "?" }
+                p { "The user is signed out everywhere, and the password is deleted. The name stays blocked until you release it." }
+                label {
+                    (self.checkbox("ends_secrets")) " Also revoke the robot secrets that the user has received"
+                    small { "Jobs that use them fail until they get a new secret." }
+                }
+            } @else {
+                h2 { "Reset the password of " (visible(name)) "?" }
+                p { "The current password stops working, and the user is signed out everywhere." }
+            }
+            div.buttons { a.btn href=(self.link(&[])) { "Cancel" } button.btn.danger { (button) } }
+        };
+        let form = self.form("card question", &[("action", action), ("name", name), ("confirmed", "yes")], &fields);
+        self.write(TITLE, ABOUT, &form)
+    }
+
+    pub(crate) fn initial_password(&self, credentials: &UserCredentials) -> Markup {
+        let name = &credentials.user.name;
+        let content = html! {
+            div.card.question {
+                h2 { "Initial password of " (visible(name)) }
+                p.note.warn { "Pass it on now: it is not shown again." }
+                @if let Some(password) = &credentials.password { (command(&password.0)) }
+                p {
+                    "The user replaces it at the first sign-in, or on "
+                    a href=(self.frame.query(password::PATH, &[("user", name)])) { "the password page" } "."
+                }
+                p { a href=(self.link(&[])) { "Back to the users" } }
+            }
+        };
+        self.write(TITLE, ABOUT, &content)
+    }
+}

@@ -17,6 +17,7 @@ pub(super) fn parse_endpoint(text: &str) -> anyhow::Result<Url> {
 
 pub(super) fn check(arguments: &Arguments, machines: &[Machine<'_>]) -> anyhow::Result<()> {
     ensure!(!arguments.dir.exists(), "{} exists already: choose a new folder", arguments.dir.display());
+    ensure!([1, 3, 5, 7].contains(&machines.len()), "a new cluster has 1, 3, 5 or 7 nodes, not {}", machines.len());
     check_machines(machines)?;
     check_stores(arguments)?;
 
@@ -27,9 +28,7 @@ pub(super) fn check(arguments: &Arguments, machines: &[Machine<'_>]) -> anyhow::
     Ok(())
 }
 
-fn check_machines(machines: &[Machine<'_>]) -> anyhow::Result<()> {
-    ensure!([1, 3, 5, 7].contains(&machines.len()), "a new cluster has 1, 3, 5 or 7 nodes, not {}", machines.len());
-
+pub(super) fn check_machines(machines: &[Machine<'_>]) -> anyhow::Result<()> {
     let mut seen = BTreeSet::new();
     for machine in machines {
         let host = machine.host;
@@ -55,14 +54,14 @@ fn check_machines(machines: &[Machine<'_>]) -> anyhow::Result<()> {
 
 fn check_stores(arguments: &Arguments) -> anyhow::Result<()> {
     let is_same_service = arguments.second_endpoint.is_none() || arguments.second_endpoint == arguments.endpoint;
-    let is_same_bucket = is_same_service && arguments.second_bucket.as_ref() == Some(&arguments.bucket);
+    let is_same_bucket = is_same_service && arguments.second_bucket == arguments.bucket;
     ensure!(!is_same_bucket, "the second store needs a bucket of its own");
 
-    for bucket in arguments.second_bucket.iter().chain([&arguments.bucket]) {
+    for bucket in arguments.second_bucket.iter().chain(&arguments.bucket) {
         let is_name = is_one_word(bucket) && !bucket.contains('/') && !bucket.starts_with("arn:");
         ensure!(is_name, "{bucket:?} is not the name of a bucket: write it without s3://, arn: or a path");
     }
-    for region in arguments.second_region.iter().chain([&arguments.region]) {
+    for region in arguments.second_region.iter().chain(&arguments.region) {
         ensure!(is_one_word(region), "{region:?} is not a region: if your service has none, write us-east-1");
     }
 
@@ -80,10 +79,13 @@ fn is_one_word(text: &str) -> bool {
 
 /// The files that are the same for all nodes.
 pub(super) fn read_common_files(arguments: &Arguments) -> anyhow::Result<Vec<NodeFile>> {
-    let users = pki::read(&arguments.users)?;
-    let has_bcrypt_hash = users.lines().any(|line| !line.starts_with('#') && line.contains(":$2"));
-    ensure!(has_bcrypt_hash, "{} has no user who could log in: add one with `htpasswd -B`", arguments.users.display());
-    let mut files = vec![NodeFile { name: "htpasswd", text: users, mode: MODE_PUBLIC }];
+    let mut files = Vec::new();
+    if let Some(path) = &arguments.users {
+        let users = pki::read(path)?;
+        let has_bcrypt_hash = users.lines().any(|line| !line.starts_with('#') && line.contains(":$2"));
+        ensure!(has_bcrypt_hash, "{} has no user who could log in: add one with `htpasswd -B`", path.display());
+        files.push(NodeFile { name: "htpasswd", text: users, mode: MODE_PUBLIC });
+    }
 
     if let Some(path) = &arguments.environment {
         files.push(NodeFile { name: "environment", text: without_export(&pki::read(path)?), mode: MODE_SECRET });

@@ -1,12 +1,15 @@
-//! The command `cluster prepare`, which writes the files for the machines of a new cluster. It needs no node.
+//! The command `cluster prepare`, which writes the files for the machines of a cluster. It needs no node. This file creates the
+//! folder of a new cluster, and `existing` changes one.
 
+mod existing;
+mod haproxy;
 mod input;
 #[cfg(test)]
 mod tests;
 
 use crate::{output, pki};
 use anyhow::Context as _;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use flotilla_client::platform;
 use serde_json::json;
 use std::{
@@ -23,24 +26,30 @@ const MODE_PUBLIC: u32 = 0o644;
 /// Only root may read a secret. systemd reads it, and passes it on to the service.
 const MODE_SECRET: u32 = 0o600;
 
-/// Write the configuration and the certificates for each node of a new cluster
+/// Write the configuration and the certificates for each node of a cluster
 ///
-/// Each host gets a folder with the files for its /etc/flotilla. The folder `pki` has the CA. No node needs to run.
+/// Each host gets a folder with the files for its /etc/flotilla. The folder `pki` has the CA, and haproxy.cfg is for the load
+/// balancer. Keep all of it: --add, --remove and --renew update it later. No node needs to run.
 #[derive(Args)]
 #[command(after_help = "flotillactl cluster prepare cluster node-1.example node-2.example node-3.example \
-    --bucket registry --region eu-central-1 --users htpasswd")]
+    --bucket registry --region eu-central-1\n\
+    flotillactl cluster prepare cluster --add node-4.example --remove node-3.example\n\
+    flotillactl cluster prepare cluster --renew")]
+#[command(group = ArgGroup::new("update").multiple(true).conflicts_with_all([
+    "hosts", "bucket", "region", "endpoint", "second_bucket", "users", "environment", "balancer"
+]))]
 pub(crate) struct Arguments {
-    /// A new folder for the files
+    /// The folder for the files; a new one, except with --add, --remove and --renew
     dir: PathBuf,
     /// Names or IP addresses by which the 1, 3, 5 or 7 nodes reach each other; HOST=ZONE also sets cluster.zone
-    #[arg(required = true, value_name = "HOST")]
+    #[arg(required_unless_present = "update", value_name = "HOST")]
     hosts: Vec<String>,
     /// The S3 bucket for the images
-    #[arg(long, value_name = "NAME")]
-    bucket: String,
+    #[arg(long, value_name = "NAME", required_unless_present = "update")]
+    bucket: Option<String>,
     /// Its region
-    #[arg(long, value_name = "NAME")]
-    region: String,
+    #[arg(long, value_name = "NAME", required_unless_present = "update")]
+    region: Option<String>,
     /// Address of the S3 service of the buckets, if that is not Amazon's
     #[arg(long, value_name = "URL", value_parser = input::parse_endpoint)]
     endpoint: Option<url::Url>,
@@ -53,17 +62,27 @@ pub(crate) struct Arguments {
     /// Address of its S3 service, if that is another one
     #[arg(long, value_name = "URL", requires = "second_bucket", value_parser = input::parse_endpoint)]
     second_endpoint: Option<url::Url>,
-    /// A password file of `htpasswd -B`
+    /// A password file of `htpasswd -B`, in addition to the local users
     #[arg(long, value_name = "FILE")]
-    users: PathBuf,
+    users: Option<PathBuf>,
     /// A file with variables for the nodes, such as the keys of the buckets
     #[arg(long, value_name = "FILE")]
     environment: Option<PathBuf>,
     /// IP address or network of a load balancer (http.trustedproxies); repeat it for each
     #[arg(long, value_name = "ADDRESS")]
     balancer: Vec<String>,
+    /// Add a host to an existing folder, with the settings of the others; repeat it for each
+    #[arg(long, value_name = "HOST[=ZONE]", group = "update")]
+    add: Vec<String>,
+    /// Remove a host from an existing folder. With --add, the new host replaces it, and takes its zone
+    #[arg(long, value_name = "HOST", group = "update")]
+    remove: Option<String>,
+    /// Renew the certificates of all hosts in an existing folder
+    #[arg(long, group = "update")]
+    renew: bool,
 }
 
+#[derive(Clone, Copy)]
 struct Machine<'a> {
     host: &'a str,
     zone: Option<&'a str>,
@@ -82,8 +101,17 @@ impl<'a> Machine<'a> {
     }
 
     fn address(&self) -> String {
+        self.with_port(CLUSTER_PORT)
+    }
+
+    fn with_port(&self, port: u16) -> String {
         let host = self.host;
-        if self.is_ipv6() { format!("[{host}]:{CLUSTER_PORT}") } else { format!("{host}:{CLUSTER_PORT}") }
+        if self.is_ipv6() { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
+    /// The value of `cluster.addr`.
+    fn listen_address(&self) -> String {
+        format!("{}:{CLUSTER_PORT}", if self.is_ipv6() { "[::]" } else { "0.0.0.0" })
     }
 
     /// scp would take a colon for the end of a host name, and Windows allows none.
@@ -124,6 +152,9 @@ struct NodeFile {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    if arguments.hosts.is_empty() {
+        return existing::update(arguments);
+    }
     let machines = Vec::from_iter(arguments.hosts.iter().map(|argument| Machine::parse(argument)));
     input::check(arguments, &machines)?;
     // They are read only once, because they can be pipes.
@@ -142,6 +173,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         write_folder(&temporary.path().join(machine.folder()), own.iter().chain(&common))
             .with_context(cannot_create)?;
     }
+    fs::write(temporary.path().join(haproxy::FILE), haproxy::configuration(&machines)).with_context(cannot_create)?;
     fs::rename(temporary.path(), dir).with_context(cannot_create)?;
 
     print_next_steps(dir, &machines)
@@ -154,12 +186,17 @@ fn create_own_files(
     own: &Machine<'_>,
     pki: &Path,
 ) -> anyhow::Result<Vec<NodeFile>> {
-    let name = own.certificate_name(machines);
-    pki::create_certificate(pki, &name, vec![own.certified_host().to_owned()])?;
+    let mut files = issue_certificate(pki, &own.certificate_name(machines), own)?;
+    files.push(NodeFile { name: "config.yml", text: configuration(arguments, machines, own), mode: MODE_PUBLIC });
+    Ok(files)
+}
+
+/// Issues or renews the certificate `name`, and returns the node's files for TLS.
+fn issue_certificate(pki: &Path, name: &str, own: &Machine<'_>) -> anyhow::Result<Vec<NodeFile>> {
+    pki::create_certificate(pki, name, vec![own.certified_host().to_owned()])?;
 
     let read = |file: &str| pki::read(&pki.join(file));
     Ok(vec![
-        NodeFile { name: "config.yml", text: configuration(arguments, machines, own), mode: MODE_PUBLIC },
         NodeFile { name: "ca.pem", text: read("ca.pem")?, mode: MODE_PUBLIC },
         NodeFile { name: "node.pem", text: read(&format!("{name}.pem"))?, mode: MODE_PUBLIC },
         NodeFile { name: "node.key", text: read(&format!("{name}.key"))?, mode: MODE_SECRET },
@@ -167,7 +204,7 @@ fn create_own_files(
 }
 
 fn write_folder<'a>(folder: &Path, files: impl Iterator<Item = &'a NodeFile>) -> std::io::Result<()> {
-    fs::create_dir(folder)?;
+    fs::create_dir_all(folder)?;
     for file in files {
         let path = folder.join(file.name);
         fs::write(&path, &file.text)?;
@@ -183,13 +220,14 @@ fn print_next_steps(dir: &Path, machines: &[Machine<'_>]) -> anyhow::Result<()> 
     }
     output::line("before you start a node, install keys.conf, so that it can read its key: see docs/production.md")?;
 
-    let pki = dir.join(PKI).display().to_string();
-    output::line(&format!("keep {pki} secret: it gives full control over the cluster. To renew the certificates:"))?;
-    for machine in machines {
-        let name = machine.certificate_name(machines);
-        output::line(&format!("  flotillactl pki issue {pki} {name} --host {}", machine.certified_host()))?;
-    }
-    Ok(())
+    output::line(&format!("copy {} to /etc/haproxy on the load balancer", dir.join(haproxy::FILE).display()))?;
+    output::line("when the nodes run, create the first user on one of them: flotillactl user add NAME")?;
+
+    let dir = dir.display();
+    output::line(&format!(
+        "keep {dir} secret: its CA gives full control over the cluster. To renew the certificates:"
+    ))?;
+    output::line(&format!("  flotillactl cluster prepare {dir} --renew"))
 }
 
 /// The values from the arguments are quoted as JSON, so that YAML takes none for a number or a comment.
@@ -202,8 +240,13 @@ fn configuration(arguments: &Arguments, machines: &[Machine<'_>], own: &Machine<
     // its clients would share one limit on logins.
     let proxies = match arguments.balancer.as_slice() {
         [] => String::new(),
-        balancers => format!("\n  trustedproxies: {}", json!(balancers)),
+        // Some clients cannot push to a relative `Location`. Only a trusted proxy can tell the nodes the absolute one.
+        balancers => format!("\n  trustedproxies: {}\n  relativeurls: false", json!(balancers)),
     };
+    let password_file =
+        arguments.users.as_ref().map_or("", |_| "\n  htpasswd: {realm: registry, path: /etc/flotilla/htpasswd}");
+    let [bucket, region] =
+        [&arguments.bucket, &arguments.region].map(|required| required.as_deref().unwrap_or_default());
     let zone = own.zone.map(|zone| format!("\n  zone: {}", json!(zone))).unwrap_or_default();
 
     let mut text = format!(
@@ -212,7 +255,8 @@ http:
   addr: ":5000"{proxies}
   debug: {{addr: ":5001"}} # health checks and metrics
 auth:
-  htpasswd: {{realm: registry, path: /etc/flotilla/htpasswd}}
+  local: {{enabled: true}}{password_file}
+events: {{enabled: true}}
 audit:
   enabled: true
   path: /var/log/flotilla/audit.log
@@ -220,21 +264,21 @@ storage:
   {store}
   delete: {{enabled: true}}
 cluster:
-  addr: "{any_address}:{CLUSTER_PORT}"
+  addr: "{listen_address}"
   advertise: {advertise}{zone}
   peers: {peers}
   bootstrapexpect: {count}
   tls: {{certificate: /etc/flotilla/node.pem, key: /etc/flotilla/node.key, ca: /etc/flotilla/ca.pem}}
 "#,
-        store = s3(&arguments.bucket, &arguments.region, arguments.endpoint.as_ref()),
-        any_address = if own.is_ipv6() { "[::]" } else { "0.0.0.0" },
+        store = s3(bucket, region, arguments.endpoint.as_ref()),
+        listen_address = own.listen_address(),
         advertise = json!(own.address()),
         peers = json!(Vec::from_iter(machines.iter().map(Machine::address))),
         count = machines.len(),
     );
 
     if let Some(bucket) = &arguments.second_bucket {
-        let region = arguments.second_region.as_ref().unwrap_or(&arguments.region);
+        let region = arguments.second_region.as_deref().unwrap_or(region);
         let endpoint = arguments.second_endpoint.as_ref().or(arguments.endpoint.as_ref());
         text += &format!("backup:\n  store:\n    {}\n", s3(bucket, region, endpoint));
     }

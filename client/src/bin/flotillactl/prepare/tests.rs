@@ -13,7 +13,11 @@ fn folder_with_inputs() -> TempDir {
 
 /// The `words` are separated by commas, and `@` stands for the folder.
 fn prepare(folder: &TempDir, words: &str) -> anyhow::Result<()> {
-    let all = format!("prepare,@/out,--bucket=images,--region=north,--users=@/users,{words}");
+    update(folder, &format!("--bucket=images,--region=north,--users=@/users,{words}"))
+}
+
+fn update(folder: &TempDir, words: &str) -> anyhow::Result<()> {
+    let all = format!("prepare,@/out,{words}");
     let all = all.split(',').map(|word| word.replace("@/", &format!("{}/", folder.path().display())));
     let command = Arguments::augment_args(Command::new("prepare")).args_override_self(true);
     run(&Arguments::from_arg_matches(&command.try_get_matches_from(all)?)?)
@@ -105,4 +109,66 @@ fn the_second_store_can_be_at_another_service() {
     let (first, second) = config.split_once("backup:").unwrap();
     assert!(!first.contains("regionendpoint"), "{first}");
     assert!(second.contains(r#"regionendpoint: "https://far.example""#), "{second}");
+}
+
+#[test]
+fn a_new_host_takes_the_zone_and_the_edited_settings_of_the_one_that_it_replaces() {
+    let folder = folder_with_inputs();
+    prepare(&folder, "a=north,b=south,c=west,--environment=@/keys").unwrap();
+    let edit = |file: &str, text: String| fs::write(folder.path().join("out").join(file), text).unwrap();
+    edit("c/config.yml", written(&folder, "c/config.yml") + "log: {level: debug} # mine\n");
+    edit("haproxy.cfg", written(&folder, "haproxy.cfg") + "\nbackend other\n    server x x:80\n");
+    let old_key = written(&folder, "c/node.key");
+
+    update(&folder, "--add=c.new,--remove=C").unwrap();
+    let peers = r#"peers: ["a:5100","b:5100","c.new:5100"]"#;
+    let config = written(&folder, "c.new/config.yml");
+    for line in [r#"advertise: "c.new:5100""#, r#"zone: "west""#, peers, "debug} # mine", r#"addr: ":5000""#] {
+        assert!(config.contains(line), "{line} is not in {config}");
+    }
+    assert!(written(&folder, "a/config.yml").contains(peers));
+    assert_eq!(written(&folder, "c.new/environment"), written(&folder, "a/environment"));
+    assert_ne!(written(&folder, "c.new/node.key"), old_key);
+    assert!(!folder.path().join("out/c").exists());
+
+    let haproxy = written(&folder, "haproxy.cfg");
+    let servers = haproxy.lines().filter_map(|line| line.trim().strip_prefix("server ")?.split(' ').nth(1));
+    assert_eq!(Vec::from_iter(servers), ["a:5000", "b:5000", "c.new:5000", "x:80"]);
+    assert!(haproxy.contains("\n    bind :443 ssl"));
+}
+
+#[test]
+fn a_renewal_keeps_the_keys() {
+    let folder = folder_with_inputs();
+    prepare(&folder, "reg.a.example").unwrap();
+    update(&folder, "--add=reg.b.example").unwrap();
+    let files = || ["key", "pem"].map(|ending| written(&folder, &format!("reg.a.example/node.{ending}")));
+    let [key, certificate] = files();
+
+    update(&folder, "--renew").unwrap();
+    let [new_key, new_certificate] = files();
+    assert!(new_key == key && new_certificate != certificate);
+}
+
+#[test]
+fn a_bad_update_changes_nothing() {
+    let folder = folder_with_inputs();
+    assert!(update(&folder, "--renew").unwrap_err().to_string().contains("no pki/ca.key"));
+    prepare(&folder, "a=north,b=south,c=west").unwrap();
+    let config = written(&folder, "b/config.yml").replace(r#"["a:5100","b:5100","c:5100"]"#, "\n    - a:5100");
+    fs::write(folder.path().join("out/b/config.yml"), config).unwrap();
+
+    for (words, reason) in [
+        ("--add=A=north", "named twice"),
+        ("--add=d", "d=ZONE"),
+        ("--add=../d=north", "not a host name"),
+        ("--remove=d", "only a, b, c"),
+        ("--add=c,--remove=c", "has a folder already"),
+        ("--add=d=east", "on one line"),
+        ("--add=d=east,--bucket=other", "cannot be used with"),
+    ] {
+        let error = update(&folder, words).expect_err(words).to_string();
+        assert!(error.contains(reason), "{words}: {error}");
+        assert_eq!(fs::read_dir(folder.path().join("out")).unwrap().count(), 5, "{words}");
+    }
 }

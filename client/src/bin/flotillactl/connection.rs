@@ -94,17 +94,7 @@ impl Node {
 
     /// Sends all requests to a public port. The password in the variables goes only to the one of [`Node::registry`].
     pub(crate) async fn use_api(&mut self, endpoint: &Endpoint) -> anyhow::Result<()> {
-        let [username, password] = ["FLOTILLA_USERNAME", "FLOTILLA_PASSWORD"]
-            .map(|name| env::var(name).ok().filter(|value| !value.is_empty()));
-        let credentials = match (username, password) {
-            (Some(username), Some(password)) if self.registry()?.is_some() => {
-                Credentials::Password { username, password }
-            }
-            (Some(_), None) | (None, Some(_)) => {
-                bail!(Usage("set both FLOTILLA_USERNAME and FLOTILLA_PASSWORD, or neither".to_owned()))
-            }
-            _ => Credentials::stored_for(&endpoint.host).await.context("cannot read the stored logins")?,
-        };
+        let credentials = credentials_for(endpoint, self.registry()?.is_some()).await?;
         self.api = Some(admin::Api::new(endpoint.logged_in(&credentials).await?));
         Ok(())
     }
@@ -167,6 +157,19 @@ impl Node {
             false => people(answer),
         };
         shown.or_else(|error| if output::is_unread(&error) { Ok(()) } else { Err(error) })
+    }
+}
+
+/// The login of the variables if they apply to this registry, or else the stored one.
+pub(crate) async fn credentials_for(endpoint: &Endpoint, variables_apply: bool) -> anyhow::Result<Credentials> {
+    let [username, password] =
+        ["FLOTILLA_USERNAME", "FLOTILLA_PASSWORD"].map(|name| env::var(name).ok().filter(|value| !value.is_empty()));
+    match (username, password) {
+        (Some(username), Some(password)) if variables_apply => Ok(Credentials::Password { username, password }),
+        (Some(_), None) | (None, Some(_)) => {
+            bail!(Usage("set both FLOTILLA_USERNAME and FLOTILLA_PASSWORD, or neither".to_owned()))
+        }
+        _ => Credentials::stored_for(&endpoint.host).await.context("cannot read the stored logins"),
     }
 }
 

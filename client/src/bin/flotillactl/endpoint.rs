@@ -85,6 +85,11 @@ impl Endpoint {
         Ok(registry.authorized(&format!("Basic {}", STANDARD.encode(format!("{username}:{password}"))))?)
     }
 
+    /// The URL below which the registry has `/v2/`.
+    pub(crate) fn base_url(&self, is_plain: bool) -> String {
+        format!("{}://{}{}", if is_plain { "http" } else { "https" }, self.address(), self.prefix)
+    }
+
     fn address(&self) -> &str {
         if self.host == HUB { "registry-1.docker.io" } else { &self.host }
     }

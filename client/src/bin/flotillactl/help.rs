@@ -16,13 +16,13 @@ struct Group {
 const GROUPS: [Group; 6] = [
     Group {
         heading: "Commands for developers",
-        commands: "login logout repository tags inspect why trust tag history rollback delete trash undelete \
+        commands: "login logout doctor repository tags inspect why trust tag history rollback delete trash undelete \
                    copy export import inventory",
     },
     Group { heading: "Commands for owners of namespaces", commands: "namespace access robot webhook usage retention" },
     Group {
         heading: "Commands for operators, which work with a login",
-        commands: "status storage policy account events audit replication proxy running scan broken migrate",
+        commands: "status storage policy user account events audit replication proxy running scan broken migrate",
     },
     Group {
         heading: "Commands for operators, which need a node's socket or cluster port",

@@ -14,6 +14,7 @@ mod certificate;
 mod cluster;
 mod connection;
 mod copy;
+mod doctor;
 mod endpoint;
 mod events;
 mod gc;
@@ -53,6 +54,7 @@ mod top;
 mod trivy;
 mod trust;
 mod usage;
+mod user;
 mod verify;
 mod webhook;
 mod why;
@@ -134,12 +136,16 @@ enum Command {
     /// Manage robot accounts for CI jobs and other machines
     #[command(subcommand, alias = "robots")]
     Robot(robot::Robot),
+    /// Manage the users whose passwords the cluster stores
+    #[command(subcommand, alias = "users")]
+    User(user::User),
     /// Show and block user accounts (offboarding), and release their names
     #[command(subcommand, alias = "accounts")]
     Account(account::Account),
     #[command(alias = "logins")]
     Login(login::Arguments),
     Logout(login::Logout),
+    Doctor(doctor::Arguments),
     CredentialProvider(kubelet::Arguments),
     Storage(storage::Arguments),
     /// Manage garbage collection
@@ -195,7 +201,13 @@ async fn run() -> anyhow::Result<ExitCode> {
     let matches = manners::parse(program.clone());
     let Arguments { mut command, mut node } = Arguments::from_arg_matches(&matches)?;
     // A stored login that cannot be read must not prevent a new one.
-    let logs_in = matches!(&command, Command::Login(login::Arguments { command: None, .. }) | Command::Logout(_));
+    let logs_in = matches!(
+        &command,
+        Command::Login(login::Arguments { command: None, .. })
+            | Command::Logout(_)
+            | Command::Doctor(_)
+            | Command::User(user::User::Passwd(_))
+    );
     match if logs_in { Ok(None) } else { named_host::connect(&mut node, &program, &matches).await } {
         Ok(None) => {}
         Ok(Some(host)) => {
@@ -244,6 +256,8 @@ async fn run() -> anyhow::Result<ExitCode> {
         Command::Access(command) => return Ok(access::run(node, command).await),
         Command::Robot(command) => robot::run(node, command).await?,
         Command::Account(command) => account::run(node, command).await?,
+        Command::User(command) => return user::run(node, command).await,
+        Command::Doctor(command) => return doctor::run(node, command).await,
         Command::Login(command) => login::run(node, command).await?,
         Command::CredentialProvider(_) => kubelet::run()?,
         Command::Gc(command) => return gc::run(node, command).await,

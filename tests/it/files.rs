@@ -96,7 +96,7 @@ async fn every_way_to_save_the_password_file_takes_effect() {
 #[tokio::test]
 async fn a_certificate_is_read_in_every_encoding_and_a_wrong_one_is_a_problem() {
     let tls = "http: {tls: {certificate: DIR/tls.crt, key: DIR/tls.key}}\n";
-    let (mut cluster, _) = prepare(b"", tls);
+    let (mut cluster, _) = prepare(format!("ann:{HASH}\n").as_bytes(), tls);
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let certificate = cluster.dir().join("tls.crt");
     fs::write(&certificate, [MARK, made.cert.pem().as_bytes()].concat()).unwrap();

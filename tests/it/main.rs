@@ -28,6 +28,7 @@ mod deploy;
 mod dev;
 mod differential;
 mod disaster;
+mod doctor;
 mod elastic;
 mod events;
 mod everyday;

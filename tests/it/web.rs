@@ -12,6 +12,7 @@ mod namespaces;
 mod neighbours;
 mod search;
 mod signatures;
+mod users;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_tests::{

@@ -25,7 +25,7 @@ pub mod metadata {
 
 /// Under test: `node/src/config`, under the name by which its own files know it.
 #[path = "../../../node/src/config/mod.rs"]
-#[expect(unused_imports, reason = "it also exports items for the rest of the server")]
+#[expect(dead_code, unused_imports, reason = "it also exports items for the rest of the server")]
 pub mod config;
 #[path = "../../../node/src/frozen_text.rs"]
 #[expect(dead_code, reason = "the configuration uses only some of the texts")]

@@ -5,6 +5,7 @@ mod issuers;
 mod nodes;
 pub mod people;
 mod tools;
+pub mod users;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_tests::{

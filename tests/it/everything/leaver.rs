@@ -1,4 +1,4 @@
-//! The promise that a blocked person stays out, while the robot of their team works on within its rights.
+//! The promise that a removed user stays out, while the robot of their team works on within its rights.
 
 use super::{
     Story, content::Piece, guards::UNSIGNED, owner::IMPORTED_ROBOT, policy::APP, registry::LEAVER, site::PASSWORD,
@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 
 impl Story {
     pub async fn offboard_leaver(&mut self) {
+        // From here on, all people of the story are local users.
+        self.site.operate(&format!("user import {}", self.site.passwords.path().display())).await.unwrap();
         let robot = json!({"name": "ci", "allow": ["prod/**:pull"]}).to_string();
         let credentials = format!("{LEAVER}:{PASSWORD}");
         self.site
@@ -22,7 +24,7 @@ impl Story {
         self.leavers_ticket =
             self.site.send_with(&as_ollama, Method::GET, &blob, "").await.header("location").to_owned();
         self.site.send_with(&[], Method::GET, &self.leavers_ticket, "").await.expect(200).unwrap();
-        self.site.operate(&format!("account block {LEAVER} --secrets")).await.unwrap();
+        self.site.operate(&format!("user remove {LEAVER} --secrets")).await.unwrap();
         let rotated: Value =
             serde_json::from_str(&self.site.operate("robot rotate prod/ci --json").await.unwrap()).unwrap();
         self.team_robot = format!("prod/ci:{}", rotated["secret"].as_str().unwrap());

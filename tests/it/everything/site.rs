@@ -48,7 +48,7 @@ impl Site {
         let second_store = TempDir::new().unwrap();
         let sections = json!({
             "backup": {"store": {"filesystem": {"rootdirectory": second_store.path()}}, "deletedelay": seconds(GRACE * 4)},
-            "auth": {"htpasswd": {"realm": "story", "path": passwords.path()}},
+            "auth": {"local": {"enabled": true}, "htpasswd": {"realm": "story", "path": passwords.path()}},
             "adopt": {"enabled": true},
             "audit": {"enabled": true},
             "events": {"enabled": true},

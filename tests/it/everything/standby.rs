@@ -84,7 +84,7 @@ impl Story {
     /// The rule begins by a reload.
     async fn add_standby(&mut self) -> Standby {
         let sections = json!({
-            "auth": {"htpasswd": {"realm": "story", "path": self.site.passwords.path()}},
+            "auth": {"local": {"enabled": true}, "htpasswd": {"realm": "story", "path": self.site.passwords.path()}},
             "audit": {"enabled": true},
             "gc": {"unsafedelays": true, "grace": seconds(GRACE), "promise": seconds(PUSH_TIME), "deleteuntagged": seconds(GRACE)},
         });

@@ -1,6 +1,7 @@
 //! The manual as a whole: its links, its policies, the error messages that it quotes, and the way to production.
 
 mod production;
+mod rotation;
 
 use flotilla_tests::{cluster::Cluster, sigstore::Sigstore};
 use rcgen::KeyPair;

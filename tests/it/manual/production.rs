@@ -12,7 +12,7 @@ use flotilla_tests::{
     haproxy::Haproxy,
     minio::Minio,
     netns::Network,
-    wait_for,
+    program, wait_for,
 };
 use serde_json::json;
 use std::{fs, time::Duration};
@@ -40,55 +40,68 @@ fn edit_policy(place: &Place, old: &str, new: &str) {
     fs::write(place.path("policy.yml"), text.replace(old, new)).unwrap();
 }
 
+/// The machines are loopback addresses, and each has a folder below `machines` as its `/etc/flotilla`.
+fn on_loopback(script: &str) -> String {
+    let scp =
+        r#"scp() { local to=${*: -1}; to=${to%%:*}; to=machines/${to#root@}; mkdir -p $to; cp -p "${@:2:$#-2}" $to; }"#;
+    format!("{scp}\n{}", script.replace("node-", "127.0.0.").replace(".example", ""))
+}
+
+fn new_node(place: &Place, number: usize) -> Node {
+    let mut node = Node::new(place.dir.path(), number);
+    node.cluster = node.cluster.replace("127.0.0.1", &format!("127.0.0.{number}"));
+    node
+}
+
+/// Gives the node the configuration of its machine, with free ports.
+fn configure(place: &Place, node: &Node, peers: &[String]) -> serde_json::Value {
+    let folder = place.path(&format!("machines/{}", node.cluster.split(':').next().unwrap()));
+    let text = fs::read_to_string(format!("{folder}/config.yml")).unwrap();
+    let text = text.replace("/etc/flotilla", &folder).replace("/var/log/flotilla", &folder);
+    let mut config: serde_json::Value = serde_yaml_ng::from_str(&text).unwrap();
+    for (pointer, value) in [
+        ("/http/addr", json!(node.http)),
+        ("/http/debug/addr", json!(node.ops)),
+        ("/http/trustedproxies", json!(["127.0.0.1"])),
+        ("/cluster/addr", json!(node.cluster)),
+        ("/cluster/advertise", json!(node.cluster)),
+        ("/cluster/peers", json!(peers)),
+    ] {
+        *config.pointer_mut(pointer).expect(pointer) = value;
+    }
+    config["cluster"]["datadir"] = json!(node.data);
+    fs::write(&node.config, config.to_string()).unwrap();
+    config
+}
+
 /// Steps 1 to 3.
 async fn start_nodes(book: &Book, place: &Place, minio: &Minio) -> Vec<Node> {
-    place.sh(book.block("users")).await.unwrap();
-    place.sh("htpasswd -iB htpasswd eve < password").await.unwrap();
     fs::write(place.path("environment"), book.block("environment")).unwrap();
 
     let prepare = book.block("prepare").replace("node-", "127.0.0.").replace(".example", "");
     let prepare = format!("{prepare} --endpoint http://{}", minio.address());
-    let from_pipe = prepare.replace("--users htpasswd", "--users /dev/stdin");
-    place.sh(&format!("umask 077; cat htpasswd | {from_pipe}")).await.unwrap();
+    let from_pipe = prepare.replace("--environment environment", "--environment /dev/stdin");
+    place.sh(&format!("umask 077; cat environment | {from_pipe}")).await.unwrap();
     place.sh(&prepare).await.expect_err("it must not replace the CA");
 
-    place.sh("cmp htpasswd cluster/127.0.0.3/htpasswd").await.unwrap();
-    let modes = "cd cluster/127.0.0.2; echo $(stat -c %a node.key environment config.yml htpasswd *.pem)";
-    assert_eq!(place.sh(modes).await.unwrap().trim(), "600 600 644 644 644 644");
-    place.sh("cp cluster/127.0.0.1/htpasswd /etc/flotilla/").await.unwrap();
+    place.sh(&on_loopback(book.block("copy"))).await.unwrap();
+    place.sh("grep -q AWS_ACCESS_KEY_ID machines/127.0.0.3/environment").await.unwrap();
+    let modes = "cd machines/127.0.0.2; echo $(stat -c %a node.key environment config.yml *.pem)";
+    assert_eq!(place.sh(modes).await.unwrap().trim(), "600 600 644 644 644");
 
     let variables = book.block("environment").lines().map(|line| line.strip_suffix("=…").unwrap());
     let variables = variables.map(|name| (name, if name.contains("SECRET") { "testsecret123" } else { "testkey" }));
     let variables: Vec<_> = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     variables.iter().for_each(|(name, value)| place.set(name, value));
 
-    let mut nodes = Vec::from_iter((1..=3).map(|number| Node::new(place.dir.path(), number)));
-    for (number, node) in (1..).zip(&mut nodes) {
-        node.cluster = node.cluster.replace("127.0.0.1", &format!("127.0.0.{number}"));
-    }
+    let mut nodes = Vec::from_iter((1..=3).map(|number| new_node(place, number)));
     let peers = Vec::from_iter(nodes.iter().map(|node| node.cluster.clone()));
-    for (number, node) in (1..).zip(&mut nodes) {
-        let folder = place.path(&format!("cluster/127.0.0.{number}"));
-        let text = fs::read_to_string(format!("{folder}/config.yml")).unwrap();
-        let text = text.replace("/etc/flotilla/htpasswd", &place.path("etc/htpasswd"));
-        let text = text.replace("/etc/flotilla", &folder).replace("/var/log/flotilla", &folder);
-        let mut config: serde_json::Value = serde_yaml_ng::from_str(&text).unwrap();
-        for (pointer, value) in [
-            ("/http/addr", json!(node.http)),
-            ("/http/debug/addr", json!(node.ops)),
-            ("/http/trustedproxies", json!(["127.0.0.1"])),
-            ("/cluster/addr", json!(node.cluster)),
-            ("/cluster/advertise", json!(node.cluster)),
-            ("/cluster/peers", json!(peers)),
-        ] {
-            *config.pointer_mut(pointer).expect(pointer) = value;
-        }
-        config["cluster"]["datadir"] = json!(node.data);
+    for node in &mut nodes {
+        let config = configure(place, node, &peers);
         for pointer in ["/storage/s3", "/backup/store/s3"] {
             let bucket = config.pointer(pointer).unwrap();
             minio.create_bucket(bucket["bucket"].as_str().unwrap()).unwrap();
         }
-        fs::write(&node.config, config.to_string()).unwrap();
         place.sh(&format!("flotilla config check {}", node.config.display())).await.unwrap();
         node.environment.clone_from(&variables);
     }
@@ -99,10 +112,54 @@ async fn start_nodes(book: &Book, place: &Place, minio: &Minio) -> Vec<Node> {
     nodes
 }
 
+/// The first part of step 5. Bob chooses his password with `flotillactl`.
+async fn add_users(book: &Book, place: &Place) {
+    let printed = place.sh(book.block("users")).await.unwrap();
+    let initial = printed.lines().rev().find_map(|line| line.strip_prefix("password:")).unwrap().trim();
+    fs::write(place.path("bobs-password"), "b:öb's own\n").unwrap();
+    let change =
+        format!("(echo {initial}; cat bobs-password) | flotillactl user passwd -u bob --password-stdin {REGISTRY}");
+    place.sh(&change).await.unwrap();
+}
+
+/// The tasks of `routine-tasks.md` that need the folder of `cluster prepare`, while a client pulls. Returns the new node.
+async fn routine_tasks(book: &Book, place: &Place, nodes: &[Node]) -> Node {
+    let get = format!("curl -fsSL -o /dev/null -u ci-pay:$(cat secret) https://{REGISTRY}/v2/pay/api");
+    let layer = format!(
+        "skopeo inspect --raw --creds ci-pay:$(cat secret) docker://{REGISTRY}/pay/api:v1 | jq -r '.layers[0].digest'"
+    );
+    let pulls = format!("layer=$({layer}); until [ -e done ]; do {get}/manifests/v1; {get}/blobs/$layer; done");
+
+    let tasks = async {
+        let certificate = async || place.sh("cat machines/127.0.0.2/node.pem").await.unwrap();
+        let before = certificate().await;
+        place.sh(&on_loopback(book.block("renew"))).await.unwrap();
+        assert_ne!(certificate().await, before);
+        nodes[1].wait_log("serving the changed certificate").await;
+
+        place.sh(&on_loopback(book.block("add-host"))).await.unwrap();
+        let mut new = new_node(place, 4);
+        let peers = Vec::from_iter(nodes[..2].iter().chain([&new]).map(|node| node.cluster.clone()));
+        assert_eq!(configure(place, &new, &peers)["cluster"]["zone"], "zone-c");
+        new.environment.clone_from(&nodes[0].environment);
+        new.start().unwrap();
+        new.wait_log("readiness: Ready").await;
+
+        place.stands_for("node-3.example:5100", &nodes[2].cluster);
+        place.sh(book.block("replace")).await.unwrap();
+        nodes[2].wait_log("was removed from the cluster").await;
+        follow(place, book.block("status")).await;
+        fs::write(place.path("done"), "").unwrap();
+        new
+    };
+    tokio::join!(tasks, async { place.sh(&pulls).await.unwrap() }).0
+}
+
 #[tokio::test]
-#[ignore = "needs root, curl, docker, haproxy, htpasswd, jq, minio, prometheus, skopeo"]
+#[ignore = "needs root, curl, docker, haproxy, jq, minio, prometheus, skopeo"]
 async fn the_way_to_production_works() {
-    let pages = ["production.md", "policy.md", "retention.md", "trust.md", "migrate-from-harbor.md"];
+    let pages =
+        ["production.md", "routine-tasks.md", "policy.md", "retention.md", "trust.md", "migrate-from-harbor.md"];
     let book = Book::chapter(&pages, "production");
     let place = Place::new();
     place.set("PATH", &format!("{}:{}", operator().parent().unwrap().display(), std::env::var("PATH").unwrap()));
@@ -114,6 +171,12 @@ async fn the_way_to_production_works() {
     let balancer = Haproxy::start_shipped_with_tls(&nodes, &authority).await.unwrap();
     place.stands_for(REGISTRY, &balancer.listen);
     let _trusted = authority.trusted_for(&balancer.listen).unwrap();
+    let prepared = fs::read_to_string(place.path("cluster/haproxy.cfg")).unwrap();
+    fs::write(place.path("check.cfg"), prepared.replace("/etc/haproxy/registry.pem", &authority.file("haproxy.pem")))
+        .unwrap();
+    place.sh(&format!("{} -c -f check.cfg", program("haproxy").display())).await.unwrap();
+
+    add_users(&book, &place).await;
     fs::write(place.path("policy.yml"), book.block("policy")).unwrap();
     follow(&place, book.block("apply")).await;
 
@@ -122,7 +185,7 @@ async fn the_way_to_production_works() {
     place.sh("head -c 3600000 /dev/urandom >data; tar -c data | docker import - alpine").await.unwrap();
     place.sh(book.block("push")).await.unwrap();
     wait_for("the push in the audit log", LIMIT, || async {
-        place.sh("grep robot:ci-pay cluster/*/audit.log | grep pay/api").await.ok()
+        place.sh("grep robot:ci-pay machines/*/audit.log | grep pay/api").await.ok()
     })
     .await;
     let anonymous = format!("curl -sS -o /dev/null -w '%{{http_code}}' https://{REGISTRY}/v2/pay/api/tags/list");
@@ -133,6 +196,9 @@ async fn the_way_to_production_works() {
     assert!(place.sh("promtool check config prometheus.yml").await.unwrap().contains("rules found"));
     follow(&place, book.block("drill")).await;
 
+    let checked = place.sh(book.block("doctor")).await.unwrap();
+    assert!(checked.contains("from the bucket") && checked.contains("as ci-pay"), "{checked}");
+    let _successor = routine_tasks(&book, &place, &nodes).await;
     usual_tasks(&book, &place).await;
     refusals_of_skopeo(&place).await;
     engine.stop().await.unwrap();
@@ -140,6 +206,7 @@ async fn the_way_to_production_works() {
 }
 
 async fn usual_tasks(book: &Book, place: &Place) {
+    place.sh(book.block("add-user")).await.unwrap();
     edit_policy(place, "[bob]", "[bob, eve]");
     follow(place, book.block("join")).await;
 
@@ -154,7 +221,7 @@ async fn usual_tasks(book: &Book, place: &Place) {
     })
     .await;
 
-    place.sh(&format!("cp password old-secret; {}", book.block("harbor-robot"))).await.unwrap();
+    place.sh(&format!("echo Harbor12345secret > old-secret; {}", book.block("harbor-robot"))).await.unwrap();
     edit_policy(
         place,
         "\nimmutable:",

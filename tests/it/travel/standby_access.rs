@@ -1,7 +1,11 @@
 //! Revocations reach a standby that gets its access from the home.
 
 use super::*;
-use crate::access::{get, people::directory};
+use crate::access::{
+    get,
+    people::directory,
+    users::{ENABLED, add_user},
+};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_tests::{
     directory::{BASE, Directory, user_entry},
@@ -89,6 +93,29 @@ async fn a_standby_sends_users_to_the_home_and_gets_blocks_while_an_operator_hol
     post(&west, &ann, "/api/v1/robots", &new_robot).await.expect(200).unwrap();
     let refusal = post(&east, &ann, "/api/v1/robots", &new_robot).await.expect(403).unwrap();
     assert!(String::from_utf8_lossy(&refusal.body).contains(&west.nodes[0].http), "{refusal:?}");
+}
+
+#[tokio::test]
+async fn a_standby_follows_the_local_users_of_its_home() {
+    let rules = json!([{"repositories": ["**"], "users": ["$authenticated"], "rights": ["pull"]}]);
+    let (east, west) = two_sites(ENABLED, rules).await;
+    let (ann, bob) = (add_user(&east.nodes[0], "ann").await, add_user(&east.nodes[0], "bob").await);
+    until_login_gets(&west, &bob, 200).await;
+
+    let reset = east.nodes[0].ask(&["user", "reset", "ann", "--permanent", "--json"]).await;
+    let password = serde_json::from_str::<Value>(&reset).unwrap()["password"].as_str().unwrap().to_owned();
+    until_login_gets(&west, &basic("ann", &password), 200).await;
+    until_login_gets(&west, &ann, 401).await;
+
+    let change = json!({"name": "ann", "password": password, "new_password": "at the standby"});
+    let refusal = post(&west, &ann, "/api/v1/password", &change).await.expect(403).unwrap();
+    assert!(String::from_utf8_lossy(&refusal.body).contains(HOME_URL), "{refusal:?}");
+
+    // A removal does not wait for a copy that is held.
+    add_user(&west.nodes[0], "stray").await;
+    until_rule(&east.nodes[0], "a held copy", |rule| rule["held"] == 1).await;
+    east.nodes[0].ask(&["user", "remove", "bob"]).await;
+    until_login_gets(&west, &bob, 401).await;
 }
 
 #[tokio::test]

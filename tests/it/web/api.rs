@@ -75,6 +75,11 @@ async fn lists_and_images_say_what_was_pushed() {
                 let method = if post.is_some() { Method::POST } else { Method::GET };
                 site.send("ann", method, &format!("/api/v1/{path}"), "application/json", "").await.expect(401).unwrap();
             }
+            // `access::users` has a registry with local users.
+            Some(_) if path == "password" => {
+                let body = json!({"name": "ann", "password": "secret", "new_password": "another secret"}).to_string();
+                site.send("ann", Method::POST, "/api/v1/password", "application/json", body).await.expect(409).unwrap();
+            }
             Some(_) if path.starts_with("robots") => {
                 let name = path.replace('/', "-");
                 post("robots", json!({"name": name, "allow": ["payments/**:pull"]})).await;

@@ -68,6 +68,13 @@ ShowAccount: [audit, {account: reader}]
 BlockAccount: [admin, {account: none}]
 UnblockAccount: [admin, {account: none}]
 ReleaseName: [admin, {name: none}]
+ListUsers: [audit, {}]
+AddUser: [admin, {name: ""}]
+ResetPassword: [admin, {name: none}]
+RemoveUser: [admin, {name: none}]
+ImportUsers: [admin, {htpasswd: ""}]
+EditRobot: [manage, {name: none}]
+ListExpiringRobots: [manage | audit, {}]
 ListAccess: [own | audit, {repository: pay/api}]
 Rollback: [push, {repository: pay/api, tag: none, from: "", to: ""}]
 GetRetention: [login list | audit, {}]
@@ -138,6 +145,7 @@ async fn each_operation_and_route_admits_exactly_its_callers() {
     let mut auth = provider.auth(json!({}));
     auth["htpasswd"] = json!({"realm": "tests", "path": file});
     auth["workloads"] = json!([issuer.source()]);
+    auth["local"] = json!({"enabled": true});
     let sections = format!("auth: {auth}\naccess: {{observers: [observer]}}\nevents: {{enabled: true}}\n");
     let cluster = Cluster::builder().nodes(1).sections(&sections).start().await.unwrap();
     let node = &cluster.nodes[0];

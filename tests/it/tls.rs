@@ -95,6 +95,7 @@ async fn send(
 ) -> Result<Bytes> {
     let request = Request::builder().method(method).uri(path).header(header::HOST, "localhost");
     let request = request.header(header::CONTENT_TYPE, OCI_MANIFEST).body(body)?;
+    sender.ready().await?;
     let answer = sender.send_request(request).await?;
     ensure!(answer.status() == expected, "{path}: {}", answer.status());
     Ok(answer.into_body().collect().await?.to_bytes())

@@ -42,7 +42,8 @@ fn assert_fails(steps: &[Value], name: &str, cause: &str) {
 async fn it_names_an_unknown_ca_and_the_body_size_limit_of_nginx() {
     let cluster = Cluster::builder().nodes(1).start().await.unwrap();
     cluster.client().push_image("team/app", "v1", "v1").await.unwrap();
-    let (port, authority) = (ports::free(), Authority::new().unwrap());
+    let port = ports::free();
+    let authority = Authority::new().unwrap();
     let host = format!("127.0.0.1:{port}");
     assert_fails(&doctor(&format!("https://{host}"), None).await, "connect", "nothing listens");
     assert_fails(&doctor(&format!("https://{}", cluster.nodes[0].http), None).await, "connect", "plain HTTP");

@@ -57,7 +57,8 @@ async fn a_leaked_image_is_previewed_confirmed_audited_and_gone() {
     let sections = format!("audit: {{enabled: true, path: {}}}\n", audit.path().display());
     let cluster = Cluster::builder().nodes(1).sections(&sections).start().await.unwrap();
     let stateless = Stateless::start(&cluster.addresses(), 1).await.unwrap();
-    let (node, client) = (&cluster.nodes[0], stateless.nodes[0].client());
+    let node = &cluster.nodes[0];
+    let client = stateless.nodes[0].client();
     apply(node, format!("{OPEN}\nimmutable: [{{repositories: ['**'], tags: ['v*']}}]")).await;
     push(&client, "team/app", "v1", &[1_000]).await;
     let leaked = push(&client, "team/app", "leak", &[1_000, 2_000_000]).await;
@@ -126,7 +127,8 @@ async fn a_restore_names_the_purged_images_unless_the_second_store_still_has_the
     let second = tempfile::tempdir().unwrap();
     let sections = format!("backup: {{store: {{filesystem: {{rootdirectory: {}}}}}}}\n", second.path().display());
     let mut cluster = Cluster::builder().nodes(1).sections(&sections).start().await.unwrap();
-    let (node, client) = (&cluster.nodes[0], cluster.client());
+    let node = &cluster.nodes[0];
+    let client = cluster.client();
     node.ask(&["store", "status", "--wait"]).await;
     let leaked = push(&client, "team/app", "leak", &[1_001]).await;
     let old = push(&client, "team/app", "old", &[1_002]).await;

@@ -128,7 +128,8 @@ async fn a_user_chooses_a_password_at_any_node_pulls_without_a_quorum_and_is_rem
 #[tokio::test]
 async fn an_import_keeps_passwords_and_tokens_and_the_file_revives_nobody() {
     let dir = TempDir::new().unwrap();
-    let (file, other) = (dir.path().join("users"), dir.path().join("other"));
+    let file = dir.path().join("users");
+    let other = dir.path().join("other");
     let imported = [line("ann"), line("bob")].concat();
     fs::write(&file, imported.clone() + &line("rescue")).unwrap();
     let mut cluster = Cluster::builder().nodes(1).sections(&with_file(&file)).start().await.unwrap();
@@ -180,7 +181,8 @@ async fn backed_up_index(node: &Node) -> u64 {
 async fn a_restore_to_an_earlier_time_revives_no_user_and_no_password() {
     let mut cluster = Cluster::builder().nodes(1).sections(ENABLED).start().await.unwrap();
     let node = &cluster.nodes[0];
-    let (old, removed) = (add_user(node, "ann").await, add_user(node, "bob").await);
+    let old = add_user(node, "ann").await;
+    let removed = add_user(node, "bob").await;
     add_user(node, "sam").await;
     let before = backed_up_index(node).await.to_string();
 
@@ -204,7 +206,8 @@ async fn a_restore_to_an_earlier_time_revives_no_user_and_no_password() {
 #[tokio::test]
 async fn status_names_the_node_whose_password_file_differs_or_is_empty() {
     let dir = TempDir::new().unwrap();
-    let (ann, bob) = (line("ann"), line("bob"));
+    let ann = line("ann");
+    let bob = line("bob");
     let file = |number: usize| dir.path().join(number.to_string());
     let mut cluster = Cluster::builder().prepare().unwrap();
     for (number, node) in cluster.nodes.iter_mut().enumerate() {

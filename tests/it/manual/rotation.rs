@@ -29,7 +29,8 @@ async fn the_key_of_the_bucket_is_rotated_without_a_failed_pull() {
     garage.cli(&["key", "import", "--yes", &new_key[0], &new_key[1]]).await.unwrap();
     garage.cli(&["bucket", "allow", "--read", "--write", &bucket, "--key", &new_key[0]]).await.unwrap();
 
-    let (book, place) = (Book::chapter(&["routine-tasks.md"], "routine"), Place::new());
+    let book = Book::chapter(&["routine-tasks.md"], "routine");
+    let place = Place::new();
     place.set("PATH", &format!("{}:{}", operator().parent().unwrap().display(), std::env::var("PATH").unwrap()));
     place.stands_for("node-1.example:5001", &cluster.nodes[0].ops);
     fs::copy(&cluster.nodes[0].config, place.path("etc/config.yml")).unwrap();

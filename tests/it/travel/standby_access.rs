@@ -99,7 +99,8 @@ async fn a_standby_sends_users_to_the_home_and_gets_blocks_while_an_operator_hol
 async fn a_standby_follows_the_local_users_of_its_home() {
     let rules = json!([{"repositories": ["**"], "users": ["$authenticated"], "rights": ["pull"]}]);
     let (east, west) = two_sites(ENABLED, rules).await;
-    let (ann, bob) = (add_user(&east.nodes[0], "ann").await, add_user(&east.nodes[0], "bob").await);
+    let ann = add_user(&east.nodes[0], "ann").await;
+    let bob = add_user(&east.nodes[0], "bob").await;
     until_login_gets(&west, &bob, 200).await;
 
     let reset = east.nodes[0].ask(&["user", "reset", "ann", "--permanent", "--json"]).await;

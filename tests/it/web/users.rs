@@ -54,7 +54,9 @@ async fn an_admin_adds_a_user_who_chooses_a_password_pushes_and_is_removed() {
     eve.see("header", "Sign out").await;
 
     let engine = Dockerd::start().await.unwrap();
-    let (cli, image, dir) = (clis().remove(0).0, format!("{}/team/hello:v1", balancer.listen), cluster.dir());
+    let cli = clis().remove(0).0;
+    let image = format!("{}/team/hello:v1", balancer.listen);
+    let dir = cluster.dir();
     let tar = Layout::image(&dir.join("image"), 18, &[10_000]).unwrap().archive(&dir.join("files.tar")).await.unwrap();
     let login = ["login", "-u", "eve", "-p", "a + b & c", &balancer.listen];
     for arguments in [&["import", tar.to_str().unwrap(), &image][..], &login, &["push", &image]] {

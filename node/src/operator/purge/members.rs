@@ -79,7 +79,7 @@ pub(super) struct ClusterPushes<'a> {
     /// The other members that have answered.
     serving: Vec<u64>,
     active: BTreeSet<String>,
-    /// How far back the requests and claims of all members are known.
+    /// The period for which the requests and claims of all members are known.
     memory: Duration,
     /// The claims of all members, for the repositories that were looked up so far.
     claims: BTreeMap<String, BTreeSet<LayerId>>,

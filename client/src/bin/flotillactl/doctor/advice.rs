@@ -10,7 +10,7 @@ use std::{fmt::Display, io::ErrorKind, time::Duration};
 
 #[derive(Serialize)]
 pub(super) struct Failure {
-    /// What was observed.
+    /// The observed error.
     #[serde(skip)]
     pub(super) error: String,
     pub(super) cause: String,

@@ -225,7 +225,8 @@ fn renew(dir: &Path, host: &Host, all: &[Machine<'_>]) -> anyhow::Result<()> {
         &issue_certificate(&pki, &name.clone().unwrap_or_else(|| machine.certificate_name(all)), &machine)?,
     )?;
 
-    let (folder, host) = (host.folder.display(), machine.host);
+    let folder = host.folder.display();
+    let host = machine.host;
     output::line(&match name {
         Some(_) => format!("copy node.pem and ca.pem from {folder} to /etc/flotilla on {host}; no restart is needed"),
         None => format!("{host} has a new key: copy node.key, node.pem and ca.pem from {folder}, and restart the node"),

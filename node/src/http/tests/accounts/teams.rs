@@ -158,7 +158,9 @@ async fn an_edit_keeps_the_secret_and_gives_no_more_than_the_editor_and_the_team
     let stage = Stage::with_teams(FEATURE_LEVEL).await;
     stage.robot("mirror", &["pay/**:pull"]).await;
     let robot = credentials(stage.create("ann", "ci", &["pay/**:pull"]).await);
-    let (ann, bob, operator) = (stage.manager("ann").await, stage.manager("bob").await, Manager::of_operator());
+    let ann = stage.manager("ann").await;
+    let bob = stage.manager("bob").await;
+    let operator = Manager::of_operator();
     for (manager, name, allow, reason) in [
         (&ann, "ci", &["pay/**:delete"][..], "you lack the right `delete`"),
         (&ann, "ci", &["pay/**:pull", "web/**:pull"], "your team may not pull"),

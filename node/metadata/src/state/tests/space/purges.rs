@@ -148,7 +148,8 @@ impl Scene for Purges {
             }
             PurgesAct::EmptyTrash => {
                 world.step("purges");
-                let (manifests, links) = (vec![stored(OTHER)], vec![stored(LAYER)]);
+                let manifests = vec![stored(OTHER)];
+                let links = vec![stored(LAYER)];
                 let empty = wire::EmptyTrash {
                     repository_id: id(HOME),
                     until_wall: u64::MAX,

@@ -293,12 +293,16 @@ struct Million {
 }
 
 async fn million() -> Million {
-    // Most objects of the seeded blobs do not exist, so they must not be read.
+    // The seeded objects contain only zeros, so they must not be hashed.
     let mut cluster = single("gc: {scrub: 1, recount: off, rehash: off}\nbackup: {enabled: false}\n").await;
     cluster.nodes[0].stop().await.unwrap();
     let mut seed = Command::new(flotilla_tests::programs::built("seed"));
-    seed.args(["metadata", "--live", "1000000", "--per-manifest", "1", "--config"]).arg(&cluster.nodes[0].config);
-    let seeding_seconds = seconds(async { println!("{}", run(&mut seed, LIMIT).await.unwrap()) }).await;
+    seed.args("metadata --live 1000000 --objects 1000000 --per-manifest 1 --config".split(' '));
+    seed.arg(&cluster.nodes[0].config);
+    let output = run(&mut seed, LIMIT).await.unwrap();
+    println!("{output}");
+    let seeding_seconds = output.lines().find_map(|line| line.strip_prefix("seconds for the metadata: "));
+    let seeding_seconds = seeding_seconds.unwrap().parse().unwrap();
 
     restart(&mut cluster, "1h").await;
     wait_for("the first snapshot", LIMIT, || async {
@@ -314,6 +318,18 @@ async fn restart(cluster: &mut Cluster, window: &str) {
     cluster.nodes[0].environment = keys.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     cluster.nodes[0].stop().await.unwrap();
     cluster.restart(0).await.unwrap();
+    wait_for_store_comparison(&cluster.nodes[0]).await;
+}
+
+/// Waits until a new leader has listed the whole store in search of lost objects, which would disturb a measurement.
+async fn wait_for_store_comparison(leader: &Node) {
+    let passes = || leader.metric(r#"flotilla_workers_passes_total{worker="store_comparison",result="ok"}"#);
+
+    // The current pass may have begun before the election, so only the one after it is certain to be late enough.
+    let wanted = passes().await + 2.0;
+    wait_for("the comparison of the store", LIMIT, || async { (passes().await >= wanted).then_some(()) }).await;
+
+    assert!(!leader.log_text().contains("has lost objects"), "the seeded store is incomplete");
 }
 
 /// Starts a node, and waits until it serves the last of the million manifests.
@@ -365,6 +381,7 @@ async fn a_node_joins_beside_a_million_manifests() {
     // The seeded manifests are not in the log. After a restore, a new node gets a snapshot instead.
     let restore_seconds = restore(&mut cluster).await;
     println!("restored in {restore_seconds:.0} s");
+    wait_for_store_comparison(&cluster.nodes[0]).await;
 
     let address = cluster.nodes[0].http.clone();
     let mut slowest = 0.0_f64;

@@ -69,8 +69,9 @@ async fn main() -> Result<()> {
     let Cli { command, per_manifest, repositories } = Cli::parse();
     let live = match command {
         Command::Metadata { config, live, dead, size, objects } => {
-            metadata::write(&config, Seed { set: Set { live, size, per_manifest, repositories }, dead, objects })
-                .await?;
+            let seed = Seed { set: Set { live, size, per_manifest, repositories }, dead, objects };
+            let metadata_time = metadata::write_timed(&config, seed).await?;
+            println!("seconds for the metadata: {:.1}", metadata_time.as_secs_f64());
             live
         }
         Command::Layout { root, live, dead, size } => {

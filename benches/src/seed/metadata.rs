@@ -22,7 +22,11 @@ use flotilla_proto::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prometheus_client::registry::Registry;
 use sha2::{Digest as _, Sha256};
-use std::{io, path::Path};
+use std::{
+    io,
+    path::Path,
+    time::{Duration, Instant},
+};
 
 /// Size of the database cache while the state is written.
 const CACHE_BYTES: usize = 1 << 30;
@@ -48,21 +52,35 @@ pub struct Seed {
 
 /// Writes the metadata of `seed` into the data directory of `config`, and its objects into the store.
 pub async fn write(config: &Path, seed: Seed) -> Result<()> {
+    write_timed(config, seed).await.map(drop)
+}
+
+/// Like [`write()`], but returns the time that the metadata took, without the objects.
+pub async fn write_timed(config: &Path, seed: Seed) -> Result<Duration> {
     let config = config::load(Some(config), std::env::vars())?.config;
+
+    let begun = Instant::now();
     let written = offline::change(&config, CACHE_BYTES, |tables, applied| {
         let mut writer = Writer::new(tables, applied.index, applied.leader_id.term, seed.set.size).map_err(failed)?;
         writer.all(seed).map_err(failed)?;
         Ok((writer.live, writer.dead))
     });
     let (mut live, dead) = written.context("writing the state")?;
+    let metadata_time = begun.elapsed();
+
     live.sort_unstable_by(|a, b| a.as_str().cmp(b.as_str()));
     live.truncate(seed.objects);
-    let keys = live.into_iter().chain(dead);
+    write_objects(&config, live.into_iter().chain(dead), seed.set.size).await?;
+    Ok(metadata_time)
+}
+
+/// Writes an object of `size` zeros for each key.
+async fn write_objects(config: &config::Config, keys: impl Iterator<Item = Key>, size: u64) -> Result<()> {
     match &config.storage.driver {
         // Same names and lengths as after a finished write, but sparse files.
         config::Driver::Filesystem(driver) => {
             for key in keys {
-                sparse(&driver.root_directory.join(key.as_str()), seed.set.size)?;
+                sparse(&driver.root_directory.join(key.as_str()), size)?;
             }
             Ok(())
         }
@@ -70,7 +88,7 @@ pub async fn write(config: &Path, seed: Seed) -> Result<()> {
             let metrics = blobstore::Metrics::register(&mut Registry::default(), config.storage.driver.metrics_name());
             let spill = config.data_dir.join("spill");
             let store = blobstore::open(&config.storage, Lifecycle::new(), metrics, spill).await?;
-            let zeros = Bytes::from(vec![0; usize::try_from(seed.set.size)?]);
+            let zeros = Bytes::from(vec![0; usize::try_from(size)?]);
             let writes = stream::iter(keys.map(|key| put(store.as_ref(), key, zeros.clone())));
             writes.buffer_unordered(WRITES_AT_ONCE).try_collect().await
         }
@@ -271,7 +289,6 @@ mod tests {
         metadata::{MetadataStore, state::invariants},
         raft::RaftStore,
     };
-    use std::time::Duration;
     use tokio::time::Instant;
 
     #[tokio::test]

@@ -113,13 +113,15 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
     let (mut pages, mut ratios) = ([lists, searches].concat(), Vec::new());
     let page_ms = read_pages(&client, &pages, pages.len() * 3).await.iter().sum::<f64>() / (pages.len() * 3) as f64;
     println!("a page takes {page_ms:.0} ms on average");
+    let mut baselines = Vec::new();
     // On a shared machine, single turns differ by a factor of two. Each begins with other pages, so that all of them count.
     for _ in 0..61 {
         let usual = p99().await;
         ratios.push(beside_readers(&client, &pages, page_ms, p99()) / usual);
+        baselines.push(usual);
         pages.rotate_left(1);
     }
-    println!("{ratios:.2?}");
+    println!("median p99 without readers: {:.0} µs; ratios: {ratios:.2?}", quantile(baselines, 50));
     results.ratio_with_goal("p99 of manifest GETs beside readers", quantile(ratios, 50), 1.6, 1.5);
     results.check();
 }

@@ -301,8 +301,10 @@ async fn million() -> Million {
     seed.arg(&cluster.nodes[0].config);
     let output = run(&mut seed, LIMIT).await.unwrap();
     println!("{output}");
-    let seeding_seconds = output.lines().find_map(|line| line.strip_prefix("seconds for the metadata: "));
-    let seeding_seconds = seeding_seconds.unwrap().parse().unwrap();
+
+    // The baseline of a restore leaves out the objects, because a restore writes none.
+    let printed = output.lines().find_map(|line| line.strip_prefix("seconds for the metadata: "));
+    let seeding_seconds = printed.expect("seed prints the time of the metadata").parse().expect("a number of seconds");
 
     restart(&mut cluster, "1h").await;
     wait_for("the first snapshot", LIMIT, || async {

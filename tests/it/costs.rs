@@ -14,6 +14,7 @@ use crate::{
 };
 use flotilla_proto::audit::{self, End, Line};
 use flotilla_tests::{
+    bucket::Store,
     cluster::{Cluster, Node, Storage},
     http::{Client, digest_of, full, manifest},
     process::run,
@@ -24,6 +25,7 @@ use flotilla_tests::{
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::{
+    collections::BTreeSet,
     hint::black_box,
     process::Command,
     time::{Duration, Instant},
@@ -353,6 +355,36 @@ async fn mixed_p99(address: &str) -> f64 {
     load(address, "--scenario mixed --rate 400 --seconds 20", "/latency_us/p99").await
 }
 
+/// The keys of all snapshot parts in the metadata backup.
+async fn snapshot_parts(cluster: &Cluster) -> BTreeSet<String> {
+    let Storage::Directory(store) = &cluster.storage else { panic!("the store is not a directory") };
+
+    // A listing of the whole store would include the million blobs.
+    let backup = Store::Directory(store.join("backup")).objects().await.unwrap();
+    backup.into_keys().filter(|key| key.contains("/snapshot/")).collect()
+}
+
+/// Makes the only node start a snapshot, and measures [`mixed_p99`] while it is written.
+async fn p99_during_snapshot(cluster: &mut Cluster) -> f64 {
+    let older = snapshot_parts(cluster).await;
+
+    // With such a short window, the next snapshot follows soon. Unlike the first one, it is written at the usual rate.
+    restart(cluster, "10s").await;
+    let at_start = wait_for("the first part of a snapshot", LIMIT, || async {
+        Some(snapshot_parts(cluster).await).filter(|parts| !parts.is_subset(&older))
+    })
+    .await;
+
+    let p99 = mixed_p99(&cluster.nodes[0].http).await;
+
+    let at_end = snapshot_parts(cluster).await;
+    let has_progressed = !at_end.is_subset(&at_start);
+    let has_finished = at_end.difference(&older).any(|key| key.contains("-last-"));
+    assert!(has_progressed, "no part of the snapshot was written during the measurement");
+    assert!(!has_finished, "the snapshot was complete before the end of the measurement");
+    p99
+}
+
 #[tokio::test]
 async fn a_million_manifests_are_archived_and_restored() {
     let mut results = Results::default();
@@ -361,9 +393,7 @@ async fn a_million_manifests_are_archived_and_restored() {
     let mut ratios = Vec::new();
     for _ in 0..3 {
         let usual = mixed_p99(&address).await;
-        // With such a short window, the next snapshot follows soon. Unlike the first one, it is written at the usual rate.
-        restart(&mut cluster, "10s").await;
-        ratios.push(mixed_p99(&address).await / usual);
+        ratios.push(p99_during_snapshot(&mut cluster).await / usual);
         restart(&mut cluster, "1h").await;
         println!("p99 without a snapshot: {usual} µs; ratios so far: {ratios:.2?}");
     }

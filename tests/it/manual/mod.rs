@@ -46,8 +46,10 @@ fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(Path::new(ROOT).join(path)).unwrap()
 }
 
+/// A symbolic link counts as a file of the folder that contains it, wherever it points.
 fn is_in_manual(path: &Path) -> bool {
-    path.canonicalize().unwrap().starts_with(Path::new(ROOT).join("docs").canonicalize().unwrap())
+    let resolved = if path.is_symlink() { path.parent().unwrap() } else { path };
+    resolved.canonicalize().unwrap().starts_with(Path::new(ROOT).join("docs").canonicalize().unwrap())
 }
 
 /// The text of a page without its blocks of code.

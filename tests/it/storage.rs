@@ -12,6 +12,7 @@ use http::Method;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde_json::{Value, json};
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
@@ -49,10 +50,15 @@ pub fn store_of(cluster: &Cluster) -> &Path {
 /// Pushes an image with a layer of each size, and returns its digest. Layers of the same size are the same.
 pub async fn push(client: &Client, repository: &str, tag: &str, sizes: &[u64]) -> String {
     let mut layers = Vec::new();
+    let mut uploaded = BTreeSet::new();
     for size in sizes {
         let layer = Noise::new(*size, *size);
         let digest = layer.digest();
-        client.push_blob(repository, &digest, layer.body()).await.unwrap();
+
+        // A second upload would look like another push in progress, for which a purge keeps the layer for a minute.
+        if uploaded.insert(size) {
+            client.push_blob(repository, &digest, layer.body()).await.unwrap();
+        }
         layers.push(json!({"mediaType": "application/vnd.oci.image.layer.v1.tar", "digest": digest, "size": size}));
     }
     client.push_blob(repository, &digest_of(CONFIG), full(CONFIG.into())).await.unwrap();
@@ -194,7 +200,9 @@ async fn after_a_random_history_the_breakdown_adds_up_to_the_store_and_predicts_
     assert_eq!(bytes_of(&after, "pending_deletion") - bytes_of(&before, "pending_deletion"), team["exclusive_bytes"]);
 
     let preview: Value = serde_json::from_str(&node.ask(&["gc", "purge", "--dry-run", "--json"]).await).unwrap();
-    node.ask(&["gc", "purge", "--yes"]).await;
+    let report: Value = serde_json::from_str(&node.ask(&["gc", "purge", "--yes", "--json"]).await).unwrap();
+    assert_eq!(report["waiting_bytes"], 0, "no push is in progress");
+
     let blob_bytes = |storage: &Value| storage["bytes"].as_u64().unwrap() - bytes_of(storage, "backups");
     let expected = blob_bytes(&after) - preview["bytes"].as_u64().unwrap();
     let purged = wait_for("the predicted bytes", PATIENCE, || async {

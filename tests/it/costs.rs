@@ -10,6 +10,7 @@ use crate::{
     access::apply,
     garage, on_garage,
     stateless::Secured,
+    storage::store_of,
     web::{Site, page},
 };
 use flotilla_proto::audit::{self, End, Line};
@@ -357,10 +358,8 @@ async fn mixed_p99(address: &str) -> f64 {
 
 /// The keys of all snapshot parts in the metadata backup.
 async fn snapshot_parts(cluster: &Cluster) -> BTreeSet<String> {
-    let Storage::Directory(store) = &cluster.storage else { panic!("the store is not a directory") };
-
     // A listing of the whole store would include the million blobs.
-    let backup = Store::Directory(store.join("backup")).objects().await.unwrap();
+    let backup = Store::Directory(store_of(cluster).join("backup")).objects().await.unwrap();
     backup.into_keys().filter(|key| key.contains("/snapshot/")).collect()
 }
 

@@ -18,12 +18,10 @@ pub mod error;
 pub mod findings;
 #[cfg(feature = "cli")]
 pub mod flags;
-#[doc(hidden)]
 pub mod harbor;
 pub mod http;
 #[cfg(feature = "cli")]
 pub mod manners;
-#[doc(hidden)]
 pub mod platform;
 #[cfg(feature = "cli")]
 pub mod progress;

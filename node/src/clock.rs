@@ -2,6 +2,3 @@
 //! time, never by the wall clock.
 
 pub use flotilla_metadata::clock::{millis, rfc3339, wall_ms};
-
-#[doc(hidden)]
-pub use crate::released::clock::*;

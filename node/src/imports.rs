@@ -66,8 +66,6 @@ fn follow<'a>(
 /// The imports of the module `me` that run against an order.
 fn upward(source: &str, me: &[&str]) -> Vec<String> {
     let mut wrong = paths(source, me);
-    // A module re-exports the paths that it had in earlier releases.
-    wrong.retain(|path| *path != ["released", me[me.len() - 1], "*"]);
     wrong.retain(|path| {
         let (depth, parts) = if me[0] == "raft" && path[0] == "raft" { (1, order("raft")) } else { (0, order("node")) };
         let place = |path: &[&str]| position(&parts, path.get(depth..)?);
@@ -105,10 +103,4 @@ fn every_way_to_write_an_import_is_seen() {
                   pub(in crate::raft) fn f() { super::super::port::accept::listen(\"crate::dev\"); super::link::Link; }";
     let expected = ["http::self", "http::Front", "raft::host::Host", "raft::Options", "raft::port::accept::listen"];
     assert_eq!(upward(source, &["raft", "net", "tls"]), expected.map(|path| format!("raft::net::tls imports {path}")));
-}
-
-#[test]
-fn a_module_only_imports_its_own_released_paths() {
-    let source = "pub use crate::released::{clock::*, clock::parse, raft::*};";
-    assert_eq!(upward(source, &["clock"]), ["clock imports released::clock::parse", "clock imports released::raft::*"]);
 }

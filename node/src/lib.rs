@@ -31,13 +31,11 @@ pub mod operator;
 #[path = "../../tests/src/ports.rs"]
 mod ports;
 mod problems;
-#[doc(hidden)]
 pub mod program;
 pub mod proxy;
 pub mod raft;
 mod rate;
 pub mod registry;
-mod released;
 pub mod replication;
 mod running;
 mod sites;
@@ -49,6 +47,4 @@ mod warning;
 pub mod web;
 pub mod workers;
 
-#[doc(inline)]
 pub use flotilla_metadata as metadata;
-pub use stores::{archive as backup, ownership};

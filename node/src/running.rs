@@ -21,9 +21,6 @@ use flotilla_proto::{
 use std::collections::HashSet;
 use tracing::warn;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::registry::running";
-
 /// `silence_ms` of a report that has none.
 const SILENCE_MS: u64 = 25 * HOUR_MS;
 /// An unchanged report is recorded this many times within its `silence_ms`.
@@ -195,7 +192,7 @@ impl<'a> RunningImages<'a> {
             match self.registry.undelete(&grant, &reference.clone().into()).await {
                 Ok(_) => {
                     let image = image_name(&name, &reference);
-                    warn!(target: LOG_TARGET, "{image} is restored from the trash, because it runs in {source}");
+                    warn!("{image} is restored from the trash, because it runs in {source}");
                     accepted.restored.push(image);
                 }
                 Err(Error::Conflict(_) | Error::NameUnknown(_)) => deleted.push((name, reference)),

@@ -8,10 +8,13 @@ use flotilla_proto::{
 };
 use serde::Deserialize;
 
+/// An image, index or other manifest, as Harbor's API lists it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Artifact {
+    /// The digest of the manifest, like `sha256:...`.
     pub digest: String,
+    /// Empty for an untagged artifact.
     pub tags: Vec<ArtifactTag>,
     /// The platforms of an index.
     references: Vec<Child>,
@@ -41,6 +44,7 @@ struct Accessory {
 /// In Unix milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct TagTimes {
+    /// The last push of the tag itself.
     pub pushed: u64,
     /// The last pull of the tag's image.
     pub pulled: Option<u64>,

@@ -1,11 +1,14 @@
 //! The projects, accounts and rules of a Harbor. Fields have Harbor's names. It omits those that are false, zero or empty.
 
+#![expect(missing_docs, reason = "the fields mirror Harbor's API, which documents them")]
+
 use super::{Api, unless_refused};
 use crate::Error;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
+/// Everything that a migration reads from Harbor, apart from the images.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Settings {
@@ -36,6 +39,7 @@ pub struct Named {
     pub name: String,
 }
 
+/// Harbor's unit of access control and quota. It becomes a namespace here.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Project {
@@ -49,6 +53,7 @@ pub struct Project {
     pub details: Details,
 }
 
+/// The parts of a project that the project list omits. Each needs its own request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Details {
@@ -65,6 +70,7 @@ pub struct Details {
     pub preheat_rules: Option<Vec<Named>>,
 }
 
+/// A person's account, from Harbor's own database or from its identity provider.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct User {
@@ -74,6 +80,7 @@ pub struct User {
     pub sysadmin_flag: bool,
 }
 
+/// An LDAP group that Harbor knows. Project members refer to it by `id`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Group {
@@ -81,6 +88,7 @@ pub struct Group {
     pub ldap_group_dn: String,
 }
 
+/// A user or group with its role in one project.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Member {
@@ -91,6 +99,7 @@ pub struct Member {
     pub role_id: u64,
 }
 
+/// An account for automation, with its own permissions instead of a role.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Robot {
@@ -106,6 +115,7 @@ pub struct Robot {
     pub permissions: Vec<Permission>,
 }
 
+/// What a robot may do in a project or, if `kind` is `system`, in Harbor as a whole.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Permission {
@@ -115,6 +125,7 @@ pub struct Permission {
     pub access: Vec<Access>,
 }
 
+/// An action on a type of resource. It is allowed if `effect` is empty or `allow`, and denied otherwise.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Access {
@@ -123,6 +134,7 @@ pub struct Access {
     pub effect: String,
 }
 
+/// The CVEs that do not block a pull, for one project or for the whole Harbor.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Allowlist {
@@ -131,6 +143,7 @@ pub struct Allowlist {
     pub items: Vec<Value>,
 }
 
+/// A remote registry, which a proxy project names in its `registry_id`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Upstream {
@@ -140,6 +153,7 @@ pub struct Upstream {
     pub credential: Value,
 }
 
+/// The tag retention policy of a project. Its rules select what is kept.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Retention {
@@ -159,12 +173,14 @@ pub struct Rule {
     pub scope_selectors: ScopeSelectors,
 }
 
+/// The repositories to which a [`Rule`] applies.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct ScopeSelectors {
     pub repository: Vec<Selector>,
 }
 
+/// A pattern for tags or repositories. `decoration` says whether matches are included or excluded.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Selector {
@@ -175,6 +191,7 @@ pub struct Selector {
     pub extras: String,
 }
 
+/// A webhook policy of a project. Each of its targets becomes a separate webhook here.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Webhook {
@@ -185,6 +202,7 @@ pub struct Webhook {
     pub targets: Vec<WebhookTarget>,
 }
 
+/// The receiver of a webhook's events: an HTTP endpoint, or a chat if `kind` is `slack`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct WebhookTarget {
@@ -197,6 +215,7 @@ pub struct WebhookTarget {
     pub payload_format: String,
 }
 
+/// An entry in the repository list of a project. It may have no tags.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Repository {
@@ -206,6 +225,7 @@ pub struct Repository {
 }
 
 impl Settings {
+    /// The system robots, then those of each project whose details have been read.
     pub fn robots(&self) -> impl Iterator<Item = &Robot> {
         self.system_robots.iter().chain(self.projects.iter().flat_map(|project| &project.details.robots))
     }
@@ -217,10 +237,12 @@ impl Settings {
         with_quota.find(|name| self.projects.iter().all(|project| project.name != *name))
     }
 
+    /// True if Harbor checks passwords against its own database.
     pub fn has_local_users(&self) -> bool {
         self.auth_mode == "db_auth"
     }
 
+    /// True if users log in through LDAP.
     pub fn has_directory(&self) -> bool {
         self.auth_mode == "ldap_auth"
     }
@@ -232,10 +254,12 @@ impl Project {
         self.metadata.get(key).map(|value| value == "1" || value.eq_ignore_ascii_case("true"))
     }
 
+    /// True if anyone may pull from it without logging in.
     pub fn is_public(&self) -> bool {
         self.switch("public") == Some(true)
     }
 
+    /// True if it is a pull-through cache of an [`Upstream`].
     pub fn is_proxy(&self) -> bool {
         self.registry_id > 0
     }
@@ -287,6 +311,8 @@ impl Api {
         self.list(&format!("/projects/{project}/repositories?sort=repository_id")).await
     }
 
+    /// Reads the members, robots, rules and repositories of a project. An unreadable retention policy does not fail the call: see
+    /// [`Details::retention_error`].
     pub async fn details(&self, project: &Project) -> Result<Details, Error> {
         let Project { project_id: id, name, .. } = project;
         // Up to version 2.13, the id outlasts a deleted policy, for which Harbor then answers with status 500.

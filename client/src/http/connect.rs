@@ -186,7 +186,6 @@ impl Service<Uri> for Connector {
 }
 
 /// A connection.
-#[non_exhaustive]
 pub enum Stream {
     /// To the server, directly or through a tunnel.
     Direct(MaybeHttpsStream<TokioIo<TcpStream>>),

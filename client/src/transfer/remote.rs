@@ -74,7 +74,6 @@ impl Remote {
     }
 
     /// Harbor's own API, if the registry is one.
-    #[doc(hidden)]
     pub async fn harbor(&self) -> Result<Option<harbor::Api>, crate::Error> {
         let service = match self.token_service.get_or_try_init(|| self.ask(|| self.registry.token_service())).await {
             // Some registries never serve `/v2/`. A proxy may also stand in for a Harbor that is down, so this is not remembered.
@@ -154,7 +153,6 @@ impl Remote {
 
     /// True if the registry itself answers that it has no such manifest. A proxy in front of it that has lost its route also
     /// answers 404, but not with an error code of a registry.
-    #[doc(hidden)]
     pub async fn confirms_absence(&self, repository: &RepositoryName, reference: &Reference) -> Result<bool, Error> {
         // `NOT_FOUND` is Harbor's.
         const CODES: [&str; 3] = ["MANIFEST_UNKNOWN", "NAME_UNKNOWN", "NOT_FOUND"];

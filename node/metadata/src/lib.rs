@@ -9,20 +9,14 @@
 //! - [`local`]: an in-memory store for tests
 //!
 //! The server's module `raft` contains the production implementation of [`MetadataStore`]. Read `state/apply.rs` next.
-//!
-//! Items with `#[doc(hidden)]` are public only for the server, and can change in any release. The exception is `released.rs`.
 
 mod by_namespace;
-#[doc(hidden)]
 pub mod clock;
 pub mod inspect;
-#[doc(hidden)]
 pub mod layers;
 pub mod local;
-#[doc(hidden)]
 pub mod overlay;
 pub mod query;
-mod released;
 pub mod state;
 
 use anyhow::Context as _;
@@ -31,7 +25,6 @@ use flotilla_proto::metadata::{HARBOR_WEBHOOKS_LEVEL, WEB_LEVEL, changes::Change
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-#[doc(hidden)]
 pub use by_namespace::ByNamespace;
 /// Request that leads to a change. Stored with the events of the change.
 pub use flotilla_proto::wire::metadata::RequestInfo;
@@ -75,7 +68,6 @@ pub enum Error {
 
 /// Terms on which a node serves pulls while no leader serves anywhere.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Degraded {
     /// Age of its state.
     pub age: Duration,
@@ -84,7 +76,7 @@ pub struct Degraded {
 }
 
 impl Degraded {
-    #[doc(hidden)]
+    /// Describes a node that serves reads without a leader, from state that is `age` old.
     pub fn new(age: Duration, serves_tags: bool) -> Self {
         Self { age, serves_tags }
     }
@@ -170,7 +162,6 @@ impl Terms<'_> {
     }
 
     /// For a change whose actor is stored, also while events are off.
-    #[doc(hidden)]
     pub fn by(request: Option<&RequestInfo>) -> Terms<'_> {
         Terms { request, keeps_actor: true, ..Terms::default() }
     }

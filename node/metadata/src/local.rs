@@ -62,7 +62,6 @@ impl LocalStore {
 
     /// Advances the wall clock of the state.
     #[cfg(any(test, feature = "test-util"))]
-    #[doc(hidden)]
     #[expect(clippy::unwrap_used, reason = "only tests call it")]
     pub fn advance_wall(&self, time: Duration) {
         let wall = self.view().unwrap().cluster().unwrap().wall + crate::clock::millis(time);
@@ -71,7 +70,6 @@ impl LocalStore {
 
     /// Changes the tables without the state machine, to simulate a bug or a damaged disk.
     #[cfg(any(test, feature = "test-util"))]
-    #[doc(hidden)]
     pub fn corrupt(&self, damage: impl FnOnce(&mut MemoryTables)) {
         damage(Arc::make_mut(&mut self.lock().tables));
     }

@@ -24,6 +24,7 @@ pub struct Overlay {
 }
 
 impl Overlay {
+    /// Starts without changes. Later ones stay in memory and never modify `base`.
     pub fn new(base: View) -> Self {
         Self { records: Layered::new(base), frozen: Vec::new(), writes: 0 }
     }

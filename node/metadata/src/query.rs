@@ -29,16 +29,12 @@ use flotilla_proto::wire::metadata as wire;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use wire::manifest::Waits;
 
-#[doc(hidden)]
 pub use access::Account;
 pub use browse::Listed;
 pub use events::{Endpoint, Gap};
 pub use flotilla_proto::browse::Order;
-#[doc(hidden)]
 pub use space::LiveObject;
-#[doc(hidden)]
 pub use storage::{Breakdown, Footprint, Purpose};
-#[doc(hidden)]
 pub use trash::Removed;
 
 /// Maximum number of manifests that [`View::lost_blobs`] reads.
@@ -238,7 +234,6 @@ impl View {
     }
 
     /// The blobs of the manifest, and of those below it, that are suspect or among the `lost` ones.
-    #[doc(hidden)]
     pub fn lost_blobs(
         &self,
         repository: RepositoryId,

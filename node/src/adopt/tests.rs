@@ -6,7 +6,7 @@ use super::{old_tree::OldTree, *};
 use crate::{
     auth::{Access, Grant},
     blobstore::{self, BlobStore, fs::Filesystem},
-    gc::verify::verify_copy,
+    gc::verify::find_lost_blobs,
     lifecycle::Lifecycle,
     metadata::{Command, MetadataStore as _, local::LocalStore, state::invariants},
     operator::Desk,
@@ -181,7 +181,7 @@ async fn each_damage_is_reported_once_and_all_around_it_is_served() {
     assert_eq!((rehearsed.blobs, cluster.events.unwrap().last), ((cluster.blobs, cluster.blob_bytes), 0));
     assert_eq!((rehearsed.report.tags, rehearsed.report.repositories), (report.tags, cluster.repositories));
     world.remove("");
-    let verified = verify_copy(world.metadata.clone(), world.store.clone(), true, &Progress::default()).await;
+    let (verified, _) = find_lost_blobs(world.metadata.clone(), world.store.clone(), true, &Progress::default()).await;
     assert!(verified.is_clean() && verified.blobs == cluster.blobs, "{verified:?}");
 }
 

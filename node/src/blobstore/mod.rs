@@ -30,9 +30,6 @@ pub(crate) use open::{check_driver, connect};
 pub(crate) use rejections::Rejection;
 pub use resumable::{ResumableHasher, StateError};
 
-#[doc(hidden)]
-pub use crate::released::blobstore::*;
-
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};

@@ -78,7 +78,6 @@ pub struct Allowed {
 
 /// Further options of a restore.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// Read from the second store. A restore copies the blobs from there to the first.
     pub second: bool,

@@ -16,7 +16,6 @@ pub struct Reloadable {
 }
 
 /// Result of [`Reloadable::reload`].
-#[non_exhaustive]
 pub struct Reloaded {
     /// The configuration to use from now on.
     pub config: Config,

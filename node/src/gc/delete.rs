@@ -15,9 +15,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::workers::gc::delete";
-
 /// Maximum number of pages that one pass searches for this node's keys.
 const PAGES: usize = 16;
 /// Time after which the leader deletes a key of another node.
@@ -199,7 +196,7 @@ impl Worker for Delete {
             // The store itself seems to fail: return an error, so that the supervisor waits longer each time.
             Some(error) if count == 0 => Err(error.context("no object could be deleted")),
             Some(error) => {
-                warn!(target: LOG_TARGET, "failed to delete some objects, will retry: {error:#}");
+                warn!("failed to delete some objects, will retry: {error:#}");
                 Ok(Report { done: count, more })
             }
             None => Ok(Report { done: count, more }),

@@ -15,9 +15,6 @@ use tokio::{task::spawn_blocking, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::workers::gc::heal";
-
 /// Time between two scans of the blobs while some are suspect.
 pub(super) const SCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// Number of blobs in one pass. Only the suspect ones are read from the store.
@@ -49,13 +46,13 @@ impl Heal {
     async fn heal(&self, digest: Digest, blob: Blob) -> anyhow::Result<u64> {
         match self.setup.healer().heal_blob(digest, &blob, &self.rate).await {
             Ok(true) => {
-                info!(target: LOG_TARGET, { oci.digest = %digest }, "a suspect blob is intact again");
+                info!({ oci.digest = %digest }, "a suspect blob is intact again");
                 let clear = wire::ClearSuspect { digest: digest.to_bytes().into(), segment_list: blob.segment_list };
                 Ok(self.setup.metadata.change(clear).await?.count)
             }
             Ok(false) => Ok(0),
             Err(error) => {
-                debug!(target: LOG_TARGET, { oci.digest = %digest }, "failed to read a suspect blob: {error:#}");
+                debug!({ oci.digest = %digest }, "failed to read a suspect blob: {error:#}");
                 Ok(0)
             }
         }

@@ -15,9 +15,6 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::workers::gc::old_tree";
-
 pub(super) struct OldTree {
     setup: Setup,
     pace: Pace,
@@ -67,7 +64,7 @@ impl Worker for OldTree {
         if done == 0 {
             let step = Some(wire::steer_adoption::Step::Cleaned(true));
             self.setup.metadata.change(wire::SteerAdoption { step }).await?;
-            info!(target: LOG_TARGET, "the tree of registry:2 has only blobs that are in use now");
+            info!("the tree of registry:2 has only blobs that are in use now");
         }
         Ok(Report { done, more: false })
     }

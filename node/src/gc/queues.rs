@@ -12,9 +12,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::workers::gc::queues";
-
 /// A queue of the state.
 pub(super) trait Queue: Send + 'static {
     const NAME: &'static str;
@@ -174,7 +171,6 @@ impl Queue for Lists {
         let (_, gc) = setup.metadata.view()?.gc()?;
         if had_readers && gc.breaker {
             error!(
-                target: LOG_TARGET,
                 "garbage collection has paused itself: {}; if these deletes are intended, run `flotillactl gc resume`",
                 gc.reason
             );

@@ -22,9 +22,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 use wire::GcMode;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::workers::gc::recount";
-
 /// The first recount starts after `gc.recount` divided by this number. A leader waits as long before it checks again if it still
 /// leads.
 const FIRST: u32 = 24;
@@ -108,7 +105,7 @@ impl Recount {
     /// Pauses collection if damage was found. Each pass calls it again until the cluster has recorded the pause.
     async fn pause(&mut self) -> anyhow::Result<()> {
         let Some(reason) = self.untold.clone() else { return Ok(()) };
-        error!(target: LOG_TARGET, "the state is damaged: {reason}; do not resume garbage collection, see docs/gc.md");
+        error!("the state is damaged: {reason}; do not resume garbage collection, see docs/gc.md");
         // Keep an operator's pause and its reason: the log and the metrics report the damage. Replace a pause by the breaker: an
         // operator who intended the large delete would resume it.
         let (_, gc) = self.setup.metadata.view()?.gc()?;
@@ -147,7 +144,7 @@ impl Worker for Recount {
         metrics.recounts.inc();
         metrics.miscounts.inc_by(found.len() as u64);
         if found.is_empty() {
-            info!(target: LOG_TARGET, "recount of the state finished: all counts are correct");
+            info!("recount of the state finished: all counts are correct");
         }
         self.untold = select(&found);
         self.pause().await?;

@@ -16,9 +16,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::workers::gc::rehash";
-
 /// Time between the two reads of a blob that seems damaged.
 const APART: Duration = Duration::from_secs(60);
 
@@ -124,7 +121,6 @@ impl Worker for Rehash {
             Ok(damaged) => damaged,
             Err(error) => {
                 error!(
-                    target: LOG_TARGET,
                     { oci.digest = %digest },
                     "failed to read a blob to verify its digest: {error:#}"
                 );

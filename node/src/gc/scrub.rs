@@ -24,9 +24,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::workers::gc::scrub";
-
 /// Maximum number of objects that one pass checks with a request of their own, because the listing lacks them.
 const LOOKS: usize = 100;
 /// Time between the two checks of a missing object.
@@ -111,7 +108,6 @@ impl Scrub {
         for keys in late.chunks(STEP) {
             let (count, failure) = delete_strays(&self.setup, keys.to_vec()).await;
             warn!(
-                target: LOG_TARGET,
                 count,
                 "deleted {count} unrecorded objects that reached the store late, after the cleanup of their uploads"
             );
@@ -157,7 +153,6 @@ impl Scrub {
             match self.list_of_lost(&key).await {
                 Ok(Some(list)) => {
                     warn!(
-                        target: LOG_TARGET,
                         { object.key = %key },
                         "an object is missing from the store, or has a wrong length"
                     );

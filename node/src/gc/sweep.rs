@@ -19,9 +19,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use wire::object::State;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::workers::gc::sweep";
-
 /// Maximum number of session buckets in one pass.
 const HOURS: usize = 24;
 /// Maximum number of times that one pass lists a bucket in which it keeps finding something.
@@ -42,11 +39,7 @@ pub(super) fn select(view: &View, listed: &[Listed]) -> anyhow::Result<Vec<Key>>
             Ok(key) if view.object(key.as_str())?.is_none() => strays.push(key),
             Ok(_) => {}
             Err(_) => {
-                warn!(
-                    target: LOG_TARGET,
-                    { object.key },
-                    "ignoring an object in the store whose key was not made by this registry"
-                )
+                warn!({ object.key }, "ignoring an object in the store whose key was not made by this registry")
             }
         }
     }
@@ -146,7 +139,7 @@ impl Sweep {
                     return Ok(true);
                 }
                 Some(count) => {
-                    info!(target: LOG_TARGET, count, "deleted {count} unrecorded objects and uploads under {prefix}")
+                    info!(count, "deleted {count} unrecorded objects and uploads under {prefix}")
                 }
             }
         }

@@ -34,9 +34,6 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::workers::gc::verify";
-
 /// Number of blobs that are read from one view.
 const PAGE: usize = 200;
 /// Number of blobs that are checked in parallel.
@@ -123,16 +120,7 @@ impl Verifier {
 }
 
 /// Checks metadata that no cluster uses, and that `store` has its blobs. With `hash`, compares these with their digests.
-pub async fn verify_copy(
-    metadata: Arc<dyn MetadataStore>,
-    store: Arc<dyn BlobStore>,
-    hash: bool,
-    progress: &Progress,
-) -> Verification {
-    find_lost_blobs(metadata, store, hash, progress).await.0
-}
-
-/// Like [`verify_copy`]. Also returns the blobs that differ.
+/// Also returns the blobs that differ.
 pub(crate) async fn find_lost_blobs(
     metadata: Arc<dyn MetadataStore>,
     store: Arc<dyn BlobStore>,
@@ -207,9 +195,9 @@ impl Run {
         seen.error = error;
         let (blobs, differences) = (seen.blobs, seen.differences_all);
         match &seen.error {
-            None if differences == 0 => info!(target: LOG_TARGET, blobs, "verified {blobs} blobs: no differences"),
-            None => warn!(target: LOG_TARGET, blobs, differences, "verified {blobs} blobs: {differences} differences"),
-            Some(error) => warn!(target: LOG_TARGET, "the verification ended early: {error}"),
+            None if differences == 0 => info!(blobs, "verified {blobs} blobs: no differences"),
+            None => warn!(blobs, differences, "verified {blobs} blobs: {differences} differences"),
+            Some(error) => warn!("the verification ended early: {error}"),
         }
     }
 

@@ -47,8 +47,5 @@ pub use origin::{Origin, Origins};
 pub(crate) use stateless::StatelessFront;
 pub use web::{GetStatus, Web};
 
-#[doc(hidden)]
-pub use crate::released::http::*;
-
 #[cfg(test)]
 mod tests;

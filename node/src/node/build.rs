@@ -30,9 +30,6 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tracing::warn;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::node";
-
 impl Node {
     pub(super) async fn build(
         config: Config,
@@ -100,7 +97,7 @@ impl Node {
 fn build_ownership(config: &Config, opened: &Opened) -> anyhow::Result<Ownership> {
     let aside = Aside::carry_out(&config.data_dir)?;
     if let Some((_, folder)) = &aside {
-        warn!(target: LOG_TARGET, "moved the metadata of this node to {}", folder.display());
+        warn!("moved the metadata of this node to {}", folder.display());
     }
 
     Ok(Ownership::of(config, opened.monitors.clone(), aside.map(|(cause, _)| cause)))

@@ -268,7 +268,7 @@ impl Node {
                 };
             }
         }
-        running.archiver = archive::open_in(&self.config, &self.raft, self.stores.clone(), backup_metrics)?;
+        running.archiver = archive::open(&self.config, &self.raft, self.stores.clone(), backup_metrics)?;
         self.say(Readiness::Ready);
         self.start_workers(settings_of_gc, gc_metrics);
         self.supervisor.run(Dispatcher::new(self.raft.clone(), self.webhook_sender()?), Dispatcher::INTERVAL);

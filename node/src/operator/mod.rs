@@ -51,11 +51,8 @@ pub use status::Reporter;
 pub use trust::ScannerMetrics;
 pub(crate) use users::{ExplainObstacle, User};
 
-#[doc(hidden)]
-pub use crate::released::operator::*;
-// Also released paths. This module uses them, and a private import would hide those of `released`.
-#[doc(hidden)]
-pub use {crate::gc::verify::Verifier, flotilla_proto::admin::Refused};
+use crate::gc::verify::Verifier;
+use flotilla_proto::admin::Refused;
 
 use crate::{
     acme,

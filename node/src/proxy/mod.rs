@@ -46,9 +46,6 @@ pub(crate) use start::prepare;
 pub use start::{check, open, run, upstreams};
 pub use upstream::client_for;
 
-#[doc(hidden)]
-pub use crate::released::proxy::*;
-
 use crate::{
     blobstore::fs::spool::Spools,
     config,
@@ -201,10 +198,6 @@ impl Proxy {
             .enumerate()
             .map(|(at, upstream)| (self.0.names.prefix(at), upstream.client.clone()))
             .collect()
-    }
-
-    pub(crate) fn config(&self) -> &config::Proxy {
-        &self.0.config
     }
 
     fn upstream(&self, image: &Image) -> &Upstream {

@@ -74,6 +74,3 @@ pub(crate) use store::{
     watch::{ClusterState, FRESH},
 };
 pub use threads::Threads;
-
-#[doc(hidden)]
-pub use crate::released::raft::*;

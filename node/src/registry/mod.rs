@@ -61,9 +61,6 @@ pub(crate) use uploads::new_id;
 pub use uploads::{Chunk, Committed, Source, Upload};
 pub use write::Upstreams;
 
-#[doc(hidden)]
-pub use crate::released::registry::*;
-
 use crate::{
     blobcache::Hot,
     blobstore::{BlobStore, buffers},

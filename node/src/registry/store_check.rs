@@ -9,9 +9,6 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::registry::sites::store_check";
-
 /// Time for which a successful write counts. A survey comes every few seconds, and buckets charge most for writes.
 const WRITE_LIFE: Duration = Duration::from_secs(30);
 /// Longest wait for the read, and for the write.
@@ -61,7 +58,7 @@ impl StoreCheck {
         };
         *self.0.lock() = LastCheck::Failed;
         if !matches!(last, LastCheck::Failed) {
-            warn!(target: LOG_TARGET, "this site {problem}, so it is not up to date with its home: {cause:#}");
+            warn!("this site {problem}, so it is not up to date with its home: {cause:#}");
         }
         Some(problem)
     }

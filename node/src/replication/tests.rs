@@ -101,8 +101,8 @@ impl Side {
                 _ = registry.undelete(&Grant::of_operator(app(), None), &reference(name).into()).await.unwrap()
             }
             ("?", name) => {
-                registry.note_pull(&Grant::of_operator(app(), None), digest_of(body(name).as_bytes()));
-                registry.record_pulls(None).await.unwrap();
+                registry.pulls().note(&Grant::of_operator(app(), None), digest_of(body(name).as_bytes()));
+                registry.pulls().record(registry, None).await.unwrap();
             }
             _ => {
                 let (name, image) = step.split_once('=').unwrap_or((step, step));

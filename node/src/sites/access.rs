@@ -16,9 +16,6 @@ use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use tracing::info;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::registry::sites::access";
-
 /// The text without its first line, which has the version.
 fn content(policy: &wire::Policy) -> &str {
     policy.text.split_once('\n').map_or("", |(_, rest)| rest)
@@ -191,7 +188,7 @@ impl Sites {
         }
         // After the blocks: a binding would turn the block of a name into that of an account.
         self.bind_names(home.accounts).await?;
-        info!(target: LOG_TARGET, "replication {} has copied the policy, the documents and the robots of the home", pairing.id);
+        info!("replication {} has copied the policy, the documents and the robots of the home", pairing.id);
         Ok(())
     }
 

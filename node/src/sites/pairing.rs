@@ -22,9 +22,6 @@ use flotilla_proto::{
 };
 use tracing::info;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::registry::sites::pairing";
-
 /// Maximum number of rules of other sites.
 const GUESTS_MAX: usize = 100;
 const ATTEMPTS: u32 = 8;
@@ -107,10 +104,10 @@ impl Sites {
                     > 0
             {
                 if before.version == 0 && !is_own(&pairing) {
-                    info!(target: LOG_TARGET, "replication {id}: {} has paired this site as a replica", pairing.account);
+                    info!("replication {id}: {} has paired this site as a replica", pairing.account);
                 }
                 if pairing.epoch != before.epoch {
-                    info!(target: LOG_TARGET,
+                    info!(
                         "replication {id}: the home is now {} site",
                         if is_home(&pairing) { "this" } else { "the other" }
                     );

@@ -17,9 +17,6 @@ use flotilla_proto::{
 };
 use tracing::warn;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::registry::sites::takeover";
-
 /// Longest reason for a pause, in bytes. The state takes 1,024.
 const REASON_BYTES_MAX: usize = 1_000;
 
@@ -105,7 +102,7 @@ impl Sites {
         }
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
 
-        warn!(target: LOG_TARGET, "garbage collection and retention are paused: {reason}");
+        warn!("garbage collection and retention are paused: {reason}");
         self.registry.change(wire::SetGcMode { mode: GcMode::Paused.into(), reason }).await.map(drop)
     }
 }

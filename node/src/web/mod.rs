@@ -21,7 +21,6 @@ mod frame;
 pub mod image;
 pub mod lists;
 pub mod logins;
-#[doc(hidden)]
 pub mod manual;
 mod markdown;
 pub(crate) mod namespace;

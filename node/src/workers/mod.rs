@@ -21,9 +21,6 @@ pub mod upload_reaper;
 
 pub use supervisor::Supervisor;
 
-#[doc(hidden)]
-pub use crate::released::workers::*;
-
 use async_trait::async_trait;
 use tokio_util::sync::CancellationToken;
 

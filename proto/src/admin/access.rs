@@ -179,7 +179,6 @@ impl ImportRobot {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ImportHarborRobot {
     /// The robot.
     pub robot: ImportRobot,
@@ -369,7 +368,6 @@ pub struct TestAccess {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct EditRobot {
     /// Its name, like `ci-pay` or `pay/ci`.
     pub name: String,
@@ -381,7 +379,6 @@ pub struct EditRobot {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ListExpiringRobots {}
 
 /// A password, which is never printed.
@@ -426,7 +423,6 @@ pub struct Step {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct CheckPatterns {
     /// Patterns like `pay/**`. The first 100 are checked.
     pub repositories: Vec<String>,

@@ -11,7 +11,6 @@ pub const LISTED_MAX: usize = 10_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ListAccounts {
     /// Only those whose name or display name contains this text, in any letter case.
     pub text: String,
@@ -21,7 +20,6 @@ pub struct ListAccounts {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ShowAccount {
     /// Its name or its id.
     pub account: String,
@@ -31,7 +29,6 @@ pub struct ShowAccount {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct BlockAccount {
     /// Its name or its id.
     pub account: String,
@@ -47,7 +44,6 @@ pub struct BlockAccount {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct UnblockAccount {
     /// Its name or its id.
     pub account: String,
@@ -57,7 +53,6 @@ pub struct UnblockAccount {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ReleaseName {
     /// The name, or `SOURCE:*` for the names of all accounts of a source that are not blocked.
     pub name: String,
@@ -67,7 +62,6 @@ pub struct ReleaseName {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ListAccess {
     /// Name of the repository. It need not exist.
     pub repository: String,
@@ -76,7 +70,6 @@ pub struct ListAccess {
 /// Accounts, by name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Accounts {
     /// At most [`LISTED_MAX`] of them.
     pub accounts: Vec<Account>,
@@ -87,7 +80,6 @@ pub struct Accounts {
 /// The account of a person.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Account {
     /// Its name in rules and logs.
     pub name: String,
@@ -110,7 +102,6 @@ pub struct Account {
 /// An account with its credentials.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Details {
     /// The account.
     #[serde(flatten)]
@@ -131,7 +122,6 @@ pub struct Details {
 /// A secret of a robot that a person has received.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct ReceivedSecret {
     /// Full name of the robot.
     pub robot: String,
@@ -150,7 +140,6 @@ pub struct ReceivedSecret {
 /// Everybody who can reach a repository.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct AccessList {
     /// Version of the policy; 0 for the rules of the node's configuration.
     pub version: u64,
@@ -168,7 +157,6 @@ pub struct AccessList {
 /// The rights that one rule gives to one caller or group.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct AccessEntry {
     /// A caller, `@group`, `$authenticated` or `$all`.
     pub who: String,

@@ -9,13 +9,11 @@ pub const CLUSTER_HEADER: &str = "flotilla-cluster";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct GetAddresses {}
 
 /// The public addresses in the configuration of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Addresses {
     /// `http.addr`
     pub listen: String,

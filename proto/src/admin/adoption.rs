@@ -32,14 +32,12 @@ pub struct CommitAdoption {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ReviewAdoption {}
 
 /// Ends the adoption like [`CommitAdoption`], and gives up a [`List`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct AcceptAdoption {
     /// [`List::hash`]
     pub hash: String,
@@ -56,7 +54,6 @@ impl AcceptAdoption {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ResolveAdoption {
     /// Name of the repository.
     pub repository: String,
@@ -77,7 +74,6 @@ impl ResolveAdoption {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Side {
     /// Flotilla: tags in conflict stay as they are.
     Here,
@@ -88,7 +84,6 @@ pub enum Side {
 /// The content that a commit gives up: all findings of the last pass but the notes, and the lost blobs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct List {
     /// Hash of all entries, including those that are not named.
     pub hash: String,
@@ -166,7 +161,6 @@ pub struct Finding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Kind {
     /// Nothing is lost.
     Note,

@@ -472,7 +472,6 @@ pub struct GetBackup {}
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct GetWorkers {}
 
 /// Asks for the state of the pull-through cache.
@@ -530,7 +529,6 @@ pub struct GetEvents {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct GetRecentEvents {
     /// The start of the period: a cursor, a time in UTC like `2026-01-31T08:00`, or an age like `1h`.
     pub since: Option<String>,

@@ -42,7 +42,6 @@ pub struct Moment {
 /// The result of the last `flotilla restore --drill` of one store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct LastDrill {
     /// True for the second store, false for the first.
     pub is_second_store: bool,

@@ -15,7 +15,6 @@ pub const ROWS_MAX: usize = 10_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct SearchFindings {
     /// Part of an id or of a package name, in any letter case. A whole CVE id matches only itself.
     pub text: String,
@@ -69,7 +68,6 @@ impl Grouping {
 /// One page of a search. Its totals and its coverage are those of the whole search.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Ranking {
     /// The rows of a search by image.
     pub images: Vec<Case>,
@@ -106,7 +104,6 @@ pub struct FindingGroup {
 /// The extent of a search. An empty result says nothing about the images that it could not search.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct SearchCoverage {
     /// Images with a scan result.
     pub scanned: u64,

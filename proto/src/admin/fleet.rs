@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 /// The stateless nodes that have recently probed a member. Anybody can send such a report, so it never changes the cluster's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Fleet {
     /// Number of nodes.
     pub nodes: u64,

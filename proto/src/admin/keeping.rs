@@ -199,7 +199,6 @@ pub struct Used {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct PurgeRepository {
     /// Its name.
     pub name: String,
@@ -209,7 +208,6 @@ pub struct PurgeRepository {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct UndeleteRepository {
     /// The name that it had.
     pub name: String,
@@ -221,7 +219,6 @@ pub struct UndeleteRepository {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ListDeletedRepositories {
     /// Only those of this name, the last one first.
     pub name: Option<String>,
@@ -230,7 +227,6 @@ pub struct ListDeletedRepositories {
 /// A repository in the trash.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct DeletedRepository {
     /// The name that it had.
     pub name: String,

@@ -15,14 +15,12 @@ const LISTED_MAX: usize = 50;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct GetLoad {}
 
 /// The sum over some nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Load {
     /// By account, robot or address.
     pub callers: BTreeMap<String, Usage>,
@@ -36,7 +34,6 @@ pub struct Load {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Usage {
     /// Requests that began within [`WINDOW_SECONDS`].
     pub requests: u64,

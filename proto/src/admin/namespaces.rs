@@ -39,7 +39,6 @@ pub struct GetNamespace {
 /// The settings of a namespace.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Settings {
     /// Name of the namespace.
     pub namespace: String,
@@ -69,7 +68,6 @@ pub struct Settings {
 /// The key `owners` of the policy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct OwnerLimits {
     /// True if owners may allow anonymous pulls.
     pub public: bool,
@@ -119,7 +117,6 @@ pub struct GetActivity {
 /// Who did what in a namespace.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Activity {
     /// The newest first.
     pub entries: Vec<Entry>,
@@ -130,7 +127,6 @@ pub struct Activity {
 /// An event of a namespace.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Entry {
     /// Its time.
     pub at: Time,
@@ -176,7 +172,6 @@ pub struct AddWebhook {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct AddHarborWebhook {
     /// Name of the namespace.
     pub namespace: String,
@@ -242,7 +237,6 @@ pub struct TestWebhook {
 /// A webhook of a namespace.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Webhook {
     /// Name of the webhook.
     pub name: String,
@@ -266,7 +260,6 @@ pub struct Webhook {
 /// An attempt to send an event.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Delivery {
     /// Its time.
     pub at: Time,

@@ -5,7 +5,6 @@ pub const PATH: &str = "/api/v1/operations/";
 
 /// The row of a request.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Operation {
     /// Name of the request.
     pub name: &'static str,
@@ -25,7 +24,6 @@ impl Operation {
 /// A condition for the caller. Admins meet all but [`Need::Cluster`]. For a request that only reads, auditors meet all but that
 /// and [`Need::Admin`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Need {
     /// The socket or the cluster port.
     Cluster,

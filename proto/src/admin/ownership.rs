@@ -66,7 +66,6 @@ pub struct SetNamespaceQuota {
 /// The effects of one of these requests, in words.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct NamespaceChange {
     /// One line for each thing that is added (`+`) or removed (`-`).
     pub changes: Vec<String>,

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 /// A problem of a node or of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Problem {
     /// Feature that reports it, like `store` or `replication`.
     pub source: String,
@@ -41,7 +40,6 @@ impl Problem {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Remedy {
     /// A person has to choose among the remedies that follow, because each can give up data. A script must stop here.
     Decide,
@@ -90,7 +88,6 @@ pub enum Remedy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Severity {
     /// Clients are refused, or data or access is at risk.
     Critical,
@@ -112,7 +109,6 @@ impl Severity {
 /// The background workers of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Workers {
     /// Sorted by name. Each replication rule and webhook endpoint has its own worker.
     pub workers: Vec<Worker>,
@@ -121,7 +117,6 @@ pub struct Workers {
 /// Results of a background worker since the start of its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Worker {
     /// Name in logs and metrics.
     pub name: String,

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct PurgeImage {
     /// `REPOSITORY:TAG` or `REPOSITORY@DIGEST`. After a dry run, send its [`Purge::image`]: the tag may have moved.
     pub image: String,
@@ -20,7 +19,6 @@ pub struct PurgeImage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct EmptyTrash {
     /// Anything that was deleted later stays in the trash. After a dry run, send its [`Purge::deleted_until`].
     pub deleted_until: Option<Time>,
@@ -32,7 +30,6 @@ pub struct EmptyTrash {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct PurgeSecondStore {
     /// The layers of later purges stay. After a dry run, send its [`Purge::last_purge`].
     pub last_purge: Option<String>,
@@ -44,7 +41,6 @@ pub struct PurgeSecondStore {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Purge {
     /// For [`PurgeImage`], the image as `REPOSITORY@DIGEST`.
     pub image: Option<String>,
@@ -73,7 +69,6 @@ pub struct Purge {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Names {
     /// The first 100 names.
     pub first: Vec<String>,
@@ -97,7 +92,6 @@ impl Names {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct KeptLayer {
     /// Its digest.
     pub digest: String,

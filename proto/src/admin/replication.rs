@@ -86,7 +86,6 @@ pub struct PlanTakeover {
 /// The tags and untagged images that stay at a replica only because its home keeps them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct TakeoverPlan {
     /// Number of those that this site's retention would remove at once.
     pub now: u64,
@@ -121,7 +120,6 @@ pub struct ListDifferences {
 /// The pairing of this site with another one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Site {
     /// The name of the rule. For a rule of the other site, `@` and the id of that site follow.
     pub id: String,

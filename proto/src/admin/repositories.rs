@@ -42,7 +42,6 @@ pub struct GetDescription {
 /// The description of a repository.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Description {
     /// Number of its changes.
     pub version: u64,
@@ -75,7 +74,6 @@ pub struct GetChart {
 /// Files of a chart. Each is cut after 256 KiB.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Chart {
     /// `README.md`
     pub readme: Option<String>,

@@ -20,7 +20,6 @@ pub fn is_source_name(name: &str) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Report {
     /// References as engines write them, with or without a host. One with a tag and a digest protects both.
     pub images: Vec<String>,
@@ -32,7 +31,6 @@ pub struct Report {
 /// Answer to a [`Report`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Accepted {
     /// Number of references to content of this registry.
     pub protected: u64,
@@ -55,14 +53,12 @@ pub struct Accepted {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ListSources {}
 
 /// Removes a source with its report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ForgetSource {
     /// Its name.
     pub name: String,
@@ -71,7 +67,6 @@ pub struct ForgetSource {
 /// A cluster or host that reports its images.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Source {
     /// Its name.
     pub name: String,

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct GetStorage {
     /// List the repositories of this namespace, in place of the namespaces.
     pub namespace: String,
@@ -20,7 +19,6 @@ pub struct GetStorage {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Storage {
     /// True if a new breakdown is still being computed. The other fields are then from the previous one, or empty.
     pub pending: bool,
@@ -43,7 +41,6 @@ pub struct Storage {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Category {
     /// `tagged`, `untagged`, `cache`, `trash`, `uploads`, `pending_deletion` or `backups`.
     pub name: String,
@@ -61,7 +58,6 @@ pub struct Category {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Holder {
     /// Its name.
     pub name: String,
@@ -75,7 +71,6 @@ pub struct Holder {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Comparison {
     /// Size of all listed objects.
     pub listed_bytes: u64,
@@ -91,7 +86,6 @@ pub struct Comparison {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Remainder {
     /// The explanation.
     pub text: String,

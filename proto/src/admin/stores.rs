@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct GetStores {}
 
 /// Makes the second store the first one. It is done when [`Stores::generation`] has reached that of the answer, and
@@ -15,7 +14,6 @@ pub struct GetStores {}
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct SwitchStore {
     /// Also if the first store is lost. Blobs that were not copied yet become suspect.
     pub accept_loss: bool,
@@ -25,13 +23,11 @@ pub struct SwitchStore {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ReplaceStore {}
 
 /// A change of the first store that has begun.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct StoreChange {
     /// The generation after the change.
     pub generation: u64,
@@ -42,7 +38,6 @@ pub struct StoreChange {
 /// The blob stores of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Stores {
     /// Driver and location of the store that takes the pushes.
     pub first: String,
@@ -68,7 +63,6 @@ pub struct Stores {
 /// The store that has the copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct SecondStore {
     /// Driver and location.
     pub location: String,
@@ -92,7 +86,6 @@ pub struct SecondStore {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ListBrokenImages {
     /// `next` of the page before; empty for the first.
     pub cursor: String,
@@ -101,7 +94,6 @@ pub struct ListBrokenImages {
 /// A page of broken images. It can be empty although others follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct BrokenImages {
     /// The images, by repository.
     pub images: Vec<BrokenImage>,
@@ -113,7 +105,6 @@ pub struct BrokenImages {
 /// An image that lacks a blob.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct BrokenImage {
     /// Name of its repository.
     pub repository: String,

@@ -11,7 +11,6 @@ pub const PASSWORD_PATH: &str = "/api/v1/password";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct AddUser {
     /// The name for logins and in the policy.
     pub name: String,
@@ -27,7 +26,6 @@ pub struct AddUser {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ResetPassword {
     /// The user.
     pub name: String,
@@ -41,7 +39,6 @@ pub struct ResetPassword {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RemoveUser {
     /// The user.
     pub name: String,
@@ -54,7 +51,6 @@ pub struct RemoveUser {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ImportUsers {
     /// The content of a file that `htpasswd -B` has written. A line can also have a hash from Harbor, as a PHC string like
     /// `$pbkdf2-sha256$i=4096$SALT$HASH`.
@@ -69,14 +65,12 @@ pub struct ImportUsers {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ListUsers {}
 
 /// Replaces a local user's own password. It needs no login, because an initial password gives none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ChangePassword {
     /// The user.
     pub name: String,
@@ -90,7 +84,6 @@ pub struct ChangePassword {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct User {
     /// The name for logins and in the policy.
     pub name: String,
@@ -110,7 +103,6 @@ pub struct User {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct UserCredentials {
     /// The user.
     pub user: User,
@@ -122,7 +114,6 @@ pub struct UserCredentials {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ImportedUsers {
     /// The names of the new local users.
     pub imported: Vec<String>,

@@ -38,7 +38,6 @@ pub const HOUR_MS: u64 = 60 * 60 * 1_000;
 pub const FEATURE_LEVEL: u32 = 7;
 
 /// [`FEATURE_LEVEL`], or one more in the made-up next version of the tests. A node compares levels with this value.
-#[doc(hidden)]
 pub fn supported_level() -> u32 {
     #[cfg(feature = "test-util")]
     if IS_NEXT_VERSION.get().is_some() {
@@ -52,7 +51,6 @@ static IS_NEXT_VERSION: std::sync::OnceLock<()> = std::sync::OnceLock::new();
 
 /// Makes this process the made-up next version. Call it before a node starts.
 #[cfg(feature = "test-util")]
-#[doc(hidden)]
 pub fn pretend_next_level() {
     IS_NEXT_VERSION.get_or_init(|| ());
 }

@@ -21,7 +21,6 @@ const WORDS: [(Kind, &[&str]); 8] = [
 
 /// The content of a manifest, as its media types state it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Kind {
     /// An image for one platform.
     Image,

@@ -14,7 +14,6 @@ pub const LINK_BYTES_MAX: usize = 512;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct DetailedReport {
     pub digest: String,
     pub database: Time,
@@ -33,7 +32,6 @@ impl From<Report> for DetailedReport {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct DetailedFinding {
     #[serde(flatten)]
     pub finding: Finding,

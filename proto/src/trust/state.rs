@@ -6,7 +6,6 @@ use std::fmt;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct ImageState {
     pub pull: Admission,
     pub reason: Option<String>,

@@ -167,10 +167,3 @@ async fn the_archive_of_each_release_is_restored() {
         cluster.nodes[0].ask(&["verify", "--hash"]).await;
     }
 }
-
-#[tokio::test]
-async fn garbage_collection_logs_under_its_released_target() {
-    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
-    cluster.nodes[0].ask(&["verify"]).await;
-    cluster.nodes[0].wait_log(r#""target":"flotilla_node::workers::gc::verify""#).await;
-}

@@ -6,6 +6,8 @@ use crate::harbor::settings::{Named, Settings};
 /// Stands for the whole Harbor where a remark needs a name.
 const SYSTEM: &str = "(system)";
 
+/// Reports what stops working after the migration: replication and preheat rules, labels, scans on push, and robots that may use
+/// Harbor's API.
 pub fn note_losses(harbor: &Settings, report: &mut Report) {
     let replication = "replication rules; write new ones (docs/replication.md)";
     note_all(report, harbor.replication_rules.as_deref(), SYSTEM, "replication rules", replication);

@@ -30,14 +30,17 @@ impl Report {
     /// Begins each remark that needs a decision.
     pub const WARNING: &str = "Attention: ";
 
+    /// Records a feature that the migration ends, with the prefix [`Self::LOSS`].
     pub fn loss(&mut self, about: &str, remark: &str) {
         self.note(about, format!("{}{remark}", Self::LOSS));
     }
 
+    /// Records a remark that needs the operator's decision, with the prefix [`Self::WARNING`].
     pub fn warn(&mut self, about: &str, remark: &str) {
         self.note(about, format!("{}{remark}", Self::WARNING));
     }
 
+    /// Records a remark about a project or account. Identical remarks are merged into one entry.
     pub fn note(&mut self, about: &str, remark: impl Into<String>) {
         self.0.entry(remark.into()).or_default().insert(about.to_owned());
     }
@@ -45,7 +48,9 @@ impl Report {
 
 /// The translation of one project.
 pub struct Namespace {
+    /// The access, immutability, retention and trust rules.
     pub document: Document,
+    /// The settings that are applied separately, such as owners, quota and webhooks.
     pub extras: Extras,
 }
 
@@ -63,10 +68,14 @@ pub struct Document {
     exceptions: Vec<trust::Exception>,
 }
 
+/// A rule of a [`Document`]. It grants the permissions of one Harbor role.
 #[derive(Debug, Serialize)]
 pub struct AccessRule {
+    /// Patterns, like `pay/**`.
     pub repositories: Vec<String>,
+    /// User names, `@groups`, or `$all` for a public project.
     pub users: Vec<String>,
+    /// The permissions, from [`Role::rights`].
     pub rights: &'static [&'static str],
 }
 
@@ -74,7 +83,9 @@ pub struct AccessRule {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Extras {
+    /// The project admins, up to [`OWNERS_MAX`]. The others get `own` through an access rule.
     pub owners: Vec<String>,
+    /// The storage limit with its unit, like `10GiB`; `None` for no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<String>,
     /// The unused bytes of that quota at Harbor. The quota here is raised to leave as many.
@@ -83,6 +94,7 @@ pub struct Extras {
     /// Rules that match more tags than Harbor's. They wait for the end of the copy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub immutable: Vec<keeping::TagSet>,
+    /// One for each target of an enabled Harbor webhook, if it can be translated.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub webhooks: Vec<Webhook>,
     /// By repository.

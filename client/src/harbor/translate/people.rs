@@ -20,15 +20,20 @@ pub struct Naming {
 /// The field of a Harbor user that equals their name here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
+#[expect(missing_docs, reason = "clap would print the docs of the variants in `--help`")]
 pub enum UserField {
     Name,
     Email,
 }
 
+/// The role of a member in a Harbor project, from the most privileged to the least.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
+    /// Owns the namespace here.
     ProjectAdmin,
+    /// May pull, push and delete.
     Maintainer,
+    /// May pull and push, but not delete.
     Developer,
     /// Also a limited guest.
     Guest,
@@ -59,8 +64,11 @@ impl Role {
 /// The remark for the report about somebody who is left out.
 type Omission = &'static str;
 
+/// Maps Harbor's users and groups to their names here.
 pub struct People<'a> {
+    /// The source of the users, the groups and the authentication mode.
     pub harbor: &'a Settings,
+    /// The operator's choices, which override the defaults for that mode.
     pub naming: &'a Naming,
 }
 

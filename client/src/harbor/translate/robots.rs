@@ -14,6 +14,7 @@ pub fn robot_expiry(robot: &Robot) -> Option<u64> {
     (robot.expires_at != -1).then(|| u64::try_from(robot.expires_at).unwrap_or(0).saturating_mul(1_000))
 }
 
+/// True if the robot is neither disabled nor expired at `now`, in Unix milliseconds.
 pub fn robot_is_active(robot: &Robot, now: u64) -> bool {
     !robot.disable && robot_expiry(robot).is_none_or(|end| end > now)
 }

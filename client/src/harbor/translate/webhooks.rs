@@ -17,14 +17,19 @@ const WEBHOOKS_MAX: usize = 10;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Webhook {
+    /// `harbor-<policy id>-<target number>`, with targets counted from 1.
     pub name: String,
+    /// The receiver. It is treated as a secret, because a URL may contain a token.
     pub url: Password,
+    /// The value of the `Authorization` header.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authorization: Option<Password>,
+    /// True if the events are sent as chat messages, as for Harbor's target type `slack`.
     pub chat: bool,
     /// Without it and without `chat`, the format is that of registry:2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub harbor_format: Option<HarborFormat>,
+    /// Event types by their names here, like `push`. An empty list would subscribe to all.
     pub events: Vec<String>,
 }
 

@@ -7,6 +7,5 @@ mod queues;
 mod trial;
 mod why;
 
-#[doc(hidden)]
 pub use purge::{ImageRefusal, PurgePlan};
 pub use trial::Trial;

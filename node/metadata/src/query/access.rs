@@ -10,15 +10,15 @@ use flotilla_proto::{
 
 /// The account of a person.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Account {
     /// Its id, or its name while no id is known.
     pub key: String,
+    /// The stored groups, logins and status. Its `name` is empty if the key is the name.
     pub record: wire::Person,
 }
 
-#[doc(hidden)]
 impl Account {
+    /// The id from the directory or the identity provider; `None` while the account is known only by name.
     pub fn id(&self) -> Option<&str> {
         if self.record.name.is_empty() { None } else { Some(&self.key) }
     }
@@ -36,7 +36,6 @@ impl View {
     }
 
     /// One of the last versions of the policy.
-    #[doc(hidden)]
     pub fn policy_version(&self, version: u64) -> Result<Option<wire::PolicyVersion>, Error> {
         Ok(get(self.tables(), &key(Table::PolicyVersion, &[&version.to_be_bytes()]))?)
     }
@@ -77,7 +76,6 @@ impl View {
     }
 
     /// The name of the team's robot that has a secret with this hash.
-    #[doc(hidden)]
     pub fn robot_with_secret(&self, hash: &[u8]) -> Result<Option<String>, Error> {
         Ok(self
             .tables()
@@ -86,7 +84,6 @@ impl View {
     }
 
     /// True if the feature level allows accounts with ids, and robots with teams.
-    #[doc(hidden)]
     pub fn has_accounts(&self) -> Result<bool, Error> {
         Ok(self.cluster()?.feature_level >= ACCOUNTS_LEVEL)
     }
@@ -97,20 +94,17 @@ impl View {
     }
 
     /// The account with this id, or the one that this name is bound to.
-    #[doc(hidden)]
     pub fn account(&self, name: &str) -> Result<Option<Account>, Error> {
         let key = state::accounts::account_key(self.tables(), name)?;
         Ok(get(self.tables(), &state::person_key(&key))?.map(|record| Account { key, record }))
     }
 
     /// At most `limit` accounts whose keys come after `last`.
-    #[doc(hidden)]
     pub fn accounts(&self, last: &str, limit: usize) -> Result<Vec<Account>, Error> {
         Ok(self.people("", last, limit)?.into_iter().map(|(key, record)| Account { key, record }).collect())
     }
 
     /// Visits all accounts, without holding them in memory.
-    #[doc(hidden)]
     pub fn each_account(&self, mut visit: impl FnMut(Account) -> Result<(), Error>) -> Result<(), Error> {
         let mut last = String::new();
         loop {
@@ -122,19 +116,16 @@ impl View {
     }
 
     /// True if the account `id` cannot get `name`.
-    #[doc(hidden)]
     pub fn is_name_taken(&self, id: &str, name: &str, password_stamp: &str) -> Result<bool, Error> {
         Ok(state::accounts::is_name_taken(self.tables(), id, name, password_stamp)?)
     }
 
     /// The refresh token of an account. After a restore, its secret is erased.
-    #[doc(hidden)]
     pub fn refresh_token(&self, id: &str) -> Result<Option<wire::RefreshToken>, Error> {
         Ok(get(self.tables(), &state::accounts::refresh_token_key(id))?)
     }
 
     /// The time and the author of a change, with the display name of the author's account.
-    #[doc(hidden)]
     pub fn stamp(&self, at_wall: u64, by: Option<wire::Actor>) -> Stamp {
         let mut stamp = Stamp::new(at_wall, by);
         // A list is of use without these names, too.

@@ -18,14 +18,12 @@ impl View {
     }
 
     /// True if the repository exists and has the manifest.
-    #[doc(hidden)]
     pub fn serves_manifest(&self, name: &RepositoryName, digest: &Digest) -> Result<bool, Error> {
         let Some(repository) = self.repository(name)? else { return Ok(false) };
         Ok(self.manifest(repository.id, digest)?.is_some())
     }
 
     /// The target of a tag; `None` if the tag or its repository does not exist.
-    #[doc(hidden)]
     pub fn served_tag(&self, name: &RepositoryName, tag: &Tag) -> Result<Option<Digest>, Error> {
         let Some(repository) = self.repository(name)? else { return Ok(None) };
         Ok(self.tag(repository.id, tag)?.map(|tagged| tagged.digest))

@@ -182,7 +182,6 @@ impl View {
 
     /// The repositories, also deleted ones, that may have a digest from the first to the last of a range. These are all until the
     /// index by digest is complete.
-    #[doc(hidden)]
     pub fn candidates_for(
         &self,
         ranges: impl IntoIterator<Item = (Digest, Digest)>,
@@ -205,7 +204,7 @@ impl View {
         Ok(ids.into_iter().map(RepositoryId).collect())
     }
 
-    #[doc(hidden)]
+    /// The whole stored record of a tag; `None` if the tag does not exist or is in the trash.
     pub fn tag_record(&self, repository: RepositoryId, tag: &str) -> Result<Option<wire::Tag>, Error> {
         Ok(get(self.tables(), &key(Table::Tag, &[&repository.0, tag.as_bytes()]))?)
     }

@@ -47,7 +47,7 @@ impl View {
         all.map(|(entry, value)| Ok((number(&entry)?, decode(&entry, value)?))).collect()
     }
 
-    #[doc(hidden)]
+    /// One retention run; `None` if it never existed or its record was removed.
     pub fn run(&self, number: u64) -> Result<Option<wire::Run>, Error> {
         Ok(get(self.tables(), &key(Table::Run, &[&number.to_be_bytes()]))?)
     }

@@ -6,13 +6,11 @@ use flotilla_proto::wire::metadata as wire;
 
 impl View {
     /// The record of a repository's namespace. Its version is 0 if there is no document.
-    #[doc(hidden)]
     pub fn namespace_of(&self, cluster: &wire::Cluster, repository: &str) -> Result<wire::Namespace, Error> {
         Ok(namespaces::record_for(self.tables(), cluster, repository)?)
     }
 
     /// The namespaces that have a document, by name, with the deleted ones. Apply limits the number of the others.
-    #[doc(hidden)]
     pub fn namespaces(&self) -> Result<Vec<(String, wire::Namespace)>, Error> {
         let all = scan(self.tables(), Table::Namespace, &[], usize::MAX)?.into_iter();
         all.map(|(entry, value)| Ok((String::from_utf8_lossy(&entry[1..]).into_owned(), decode(&entry, value)?)))
@@ -20,43 +18,37 @@ impl View {
     }
 
     /// The document of a namespace. Before the first one, it is empty and has version 0.
-    #[doc(hidden)]
     pub fn document(&self, namespace: &str) -> Result<wire::Policy, Error> {
         Ok(get(self.tables(), &key(Table::Document, &[namespace.as_bytes()]))?.unwrap_or_default())
     }
 
     /// False if the namespace of a run was deleted or created since.
-    #[doc(hidden)]
     pub fn is_run_of_present_namespace(&self, number: u64, namespace: &str) -> Result<bool, Error> {
         Ok(number >= self.namespace_of(&self.cluster()?, &format!("{namespace}/"))?.first_run)
     }
 
     /// The same for a repository in the trash.
-    #[doc(hidden)]
     pub fn is_trash_of_present_namespace(&self, repository: &wire::Repository) -> Result<bool, Error> {
         Ok(repository.tag_write >= self.namespace_of(&self.cluster()?, &repository.name)?.first_tag_write)
     }
 
     /// At most `limit` events with their numbers, from `newest` downwards.
-    #[doc(hidden)]
     pub fn activity(&self, namespace: &str, newest: u64, limit: usize) -> Result<Vec<(u64, wire::Event)>, Error> {
         let found = self.tables().scan(&activity::entry(namespace, newest), &activity::entry(namespace, 0), limit)?;
         Ok(found.into_iter().map(activity::parse).collect::<Result<_, _>>()?)
     }
 
     /// Number of the newest event of a namespace.
-    #[doc(hidden)]
     pub fn last_activity(&self, namespace: &str) -> Result<u64, Error> {
         Ok(activity::last_number(self.tables(), namespace)?)
     }
 
-    #[doc(hidden)]
+    /// A webhook with its delivery state; `None` if the namespace has none of this name.
     pub fn webhook(&self, namespace: &str, name: &str) -> Result<Option<wire::Webhook>, Error> {
         Ok(get(self.tables(), &namespaces::webhook_key(namespace, name))?)
     }
 
     /// The webhooks of one namespace or of all, each after its namespace and its name. Apply limits their number.
-    #[doc(hidden)]
     pub fn webhooks(&self, namespace: Option<&str>) -> Result<Vec<(String, String, wire::Webhook)>, Error> {
         let start = namespace.map_or_else(|| key(Table::Webhook, &[]), |name| namespaces::webhook_key(name, ""));
         let mut all = Vec::new();
@@ -68,19 +60,17 @@ impl View {
         Ok(all)
     }
 
-    #[doc(hidden)]
+    /// The Markdown text about a repository; empty and at version 0 if it was never set.
     pub fn description(&self, repository: RepositoryId) -> Result<wire::Description, Error> {
         Ok(get(self.tables(), &key(Table::Description, &[&repository.0]))?.unwrap_or_default())
     }
 
     /// The record of a namespace, or of the registry, for a day since 1970.
-    #[doc(hidden)]
     pub fn usage_day(&self, day: u64, namespace: &str) -> Result<Option<wire::UsageDay>, Error> {
         Ok(get(self.tables(), &usage_days::day_key(day, namespace))?)
     }
 
     /// Number of the recorded pulls of a repository.
-    #[doc(hidden)]
     pub fn pull_count(&self, repository: &str) -> Result<u64, Error> {
         let record: Option<wire::Repository> = get(self.tables(), &key(Table::Repository, &[repository.as_bytes()]))?;
         Ok(record.map_or(0, |record| record.pulls))

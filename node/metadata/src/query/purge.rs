@@ -8,7 +8,6 @@ use crate::state::{
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
 
-#[doc(hidden)]
 impl View {
     /// At most `limit` hidden links that follow `after`, the oldest purge first.
     pub fn hidden_links(&self, after: Option<&wire::HiddenLink>, limit: usize) -> Result<Vec<wire::HiddenLink>, Error> {

@@ -7,7 +7,6 @@ use sha2::{Digest as _, Sha256};
 
 impl View {
     /// The name of this cluster among sites. A restore does not change it.
-    #[doc(hidden)]
     pub fn site_id(&self) -> Result<String, Error> {
         let wire::Cluster { origin, store, .. } = self.cluster()?;
         let first = if origin.is_empty() { store.unwrap_or_default().cluster_id } else { origin };
@@ -15,29 +14,26 @@ impl View {
     }
 
     /// The id of the site that was founded by the cluster with this id.
-    #[doc(hidden)]
     pub fn site_id_of(founder: &str) -> String {
         hex::encode(&Sha256::digest(founder)[..6])
     }
 
-    #[doc(hidden)]
+    /// This site's part in each replication rule, whether the rule is its own or another site's.
     pub fn pairings(&self) -> Result<Vec<wire::Pairing>, Error> {
         Ok(sites::pairings(self.tables())?)
     }
 
-    #[doc(hidden)]
+    /// This site's part in one replication rule. `id` is that of the pairing, not the name of the rule.
     pub fn pairing(&self, id: &str) -> Result<Option<wire::Pairing>, Error> {
         Ok(get(self.tables(), &key(Table::Pairing, &[id.as_bytes()]))?)
     }
 
     /// True if this site follows another one that it can take over from.
-    #[doc(hidden)]
     pub fn is_standby(&self, repository: &str) -> Result<bool, Error> {
         Ok(sites::homes_of(self.tables(), repository)?.iter().any(|home| home.failover))
     }
 
     /// The last removal of a tag or manifest, or of its whole repository.
-    #[doc(hidden)]
     pub fn tombstone(&self, repository: &str, reference: &Reference) -> Result<Option<wire::Tombstone>, Error> {
         let read = |item: &[u8]| get::<wire::Tombstone>(self.tables(), &sites::tombstone_key(repository, item));
         let own = match reference {

@@ -5,20 +5,18 @@ use flotilla_proto::wire::metadata as wire;
 
 impl View {
     /// All sources with their names.
-    #[doc(hidden)]
     pub fn running_sources(&self) -> Result<Vec<(String, wire::RunningSource)>, Error> {
         let all = scan(self.tables(), Table::RunningSource, &[], usize::MAX)?.into_iter();
         all.map(|(entry, value)| Ok((String::from_utf8_lossy(&entry[1..]).into_owned(), decode(&entry, value)?)))
             .collect()
     }
 
-    #[doc(hidden)]
+    /// A cluster or host that reports the images that it runs; `None` if the name is unknown.
     pub fn running_source(&self, name: &str) -> Result<Option<wire::RunningSource>, Error> {
         Ok(get(self.tables(), &key(Table::RunningSource, &[name.as_bytes()]))?)
     }
 
     /// The last report of a source.
-    #[doc(hidden)]
     pub fn reported(&self, source: &str) -> Result<Vec<wire::RunningImage>, Error> {
         self.page(Table::Reported, &[source.as_bytes(), b"\0"], None, usize::MAX, |fields| {
             let (repository, reference) = text(fields)?.split_once('\0')?;
@@ -27,7 +25,6 @@ impl View {
     }
 
     /// The sources of the first `limit` reported references of a repository, each once.
-    #[doc(hidden)]
     pub fn sources_in(&self, repository: &str, limit: usize) -> Result<Vec<String>, Error> {
         let source = |fields: &[u8]| Some(text(fields)?.split_once('\0')?.1.to_owned());
         let mut sources = self.page(Table::Running, &[repository.as_bytes(), b"\0"], None, limit, source)?;

@@ -34,31 +34,26 @@ impl View {
     }
 
     /// The same without the summary of their report.
-    #[doc(hidden)]
     pub fn stored_findings(&self, repository: RepositoryId, digest: &Digest) -> Result<Option<wire::Findings>, Error> {
         Ok(get(self.tables(), &key(Table::Findings, &[&repository.0, &digest.to_bytes()]))?)
     }
 
     /// The worst findings of a report; `None` if there is no such report.
-    #[doc(hidden)]
     pub fn report_summary(&self, report: &[u8]) -> Result<Option<wire::Findings>, Error> {
         Ok(get(self.tables(), &key(Table::ReportSummary, &[report]))?)
     }
 
     /// The search terms of a report; `None` if there is no such report.
-    #[doc(hidden)]
     pub fn report_terms(&self, report: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         Ok(self.tables.get(&key(Table::ReportTerms, &[report]))?)
     }
 
     /// The repositories that share the results for a digest.
-    #[doc(hidden)]
     pub fn copies(&self, digest: &Digest) -> Result<Vec<(String, RepositoryId)>, Error> {
         self.located(Table::Manifest, digest, COPIES_MAX)
     }
 
     /// The same for at most `limit` repositories that have the digest in `table`.
-    #[doc(hidden)]
     pub fn located(&self, table: Table, digest: &Digest, limit: usize) -> Result<Vec<(String, RepositoryId)>, Error> {
         let mut copies = Vec::new();
         for id in self.page(Table::Location, &[&digest.to_bytes(), &[table as u8]], None, limit, |id| {
@@ -71,13 +66,11 @@ impl View {
     }
 
     /// True if an event has announced the present block of an image.
-    #[doc(hidden)]
     pub fn is_block_announced(&self, repository: RepositoryId, digest: &Digest) -> Result<bool, Error> {
         Ok(self.tables.get(&key(Table::Blocked, &[&repository.0, &digest.to_bytes()]))?.is_some())
     }
 
     /// True if an image of the repository is reported as running.
-    #[doc(hidden)]
     pub fn has_running(&self, repository: &str) -> Result<bool, Error> {
         Ok(!self.page(Table::Running, &[repository.as_bytes(), b"\0"], None, 1, |_| Some(()))?.is_empty())
     }

@@ -14,10 +14,10 @@ const BLOBS_PAGE: usize = 1_000;
 
 /// An object that the store should have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct LiveObject {
     /// Id of its segment list.
     pub list: Bytes,
+    /// Its key in the store, its length and its checksums.
     pub segment: wire::Segment,
 }
 
@@ -57,7 +57,6 @@ impl View {
     }
 
     /// Those of the `recorded` objects that are not being deleted, in byte order. Each segment list is read once.
-    #[doc(hidden)]
     pub fn live_objects(&self, recorded: Vec<(String, wire::Object)>) -> Result<Vec<LiveObject>, Error> {
         let mut of_list: BTreeMap<Bytes, BTreeSet<String>> = BTreeMap::new();
         for (key, object) in recorded {
@@ -76,7 +75,6 @@ impl View {
     }
 
     /// The stored blob in whose favour a commit of `session` would discard the uploaded bytes.
-    #[doc(hidden)]
     pub fn blob_kept_by_push(&self, digest: &Digest, session: &wire::Session) -> Result<Option<Blob>, Error> {
         let blob: Option<wire::Blob> = get(self.tables(), &key(Table::Blob, &[&digest.to_bytes()]))?;
         let Some(blob) = blob.filter(|blob| !blob.suspect) else { return Ok(None) };
@@ -85,7 +83,6 @@ impl View {
     }
 
     /// The blobs with one of these segment lists that are not suspect yet. Reads all blobs of the state.
-    #[doc(hidden)]
     pub fn blobs_with_lists(&self, lists: &BTreeSet<Bytes>) -> Result<Vec<(Digest, Bytes)>, Error> {
         let mut found = Vec::new();
         let mut after = None;

@@ -92,7 +92,6 @@ struct Reader<'a> {
 
 impl View {
     /// `should_stop` is asked now and then. Once it is true, the result is `None`.
-    #[doc(hidden)]
     pub fn storage_breakdown(&self, should_stop: &dyn Fn() -> bool) -> Result<Option<Breakdown>, Error> {
         let breakdown = Reader { view: self, should_stop }.breakdown()?;
         Ok((!should_stop()).then_some(breakdown))

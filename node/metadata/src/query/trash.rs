@@ -8,15 +8,15 @@ use flotilla_proto::wire::metadata as wire;
 const PAGE: usize = 100;
 
 /// The removal of a tag or manifest that can be undone.
-#[doc(hidden)]
 pub struct Removed {
+    /// The kind of actor that deleted it.
     pub by: wire::ActorKind,
     /// True if it went with its repository.
     pub with_repository: bool,
 }
 
-#[doc(hidden)]
 impl Removed {
+    /// True if retention or garbage collection deleted it.
     pub fn is_automatic(&self) -> bool {
         matches!(self.by, wire::ActorKind::Retention | wire::ActorKind::Collection)
     }
@@ -24,13 +24,11 @@ impl Removed {
 
 impl View {
     /// The time for which a deleted item stays in the trash, in milliseconds.
-    #[doc(hidden)]
     pub fn trash_period_ms(&self) -> Result<u64, Error> {
         Ok(self.cluster()?.keeping.map_or(0, |keeping| keeping.undo_ms).max(self.gc()?.0.grace_ms))
     }
 
     /// True if a tag or manifest exists outside of the trash.
-    #[doc(hidden)]
     pub fn has_image(&self, name: &RepositoryName, reference: &Reference) -> Result<bool, Error> {
         let Some(repository) = self.repository(name)? else { return Ok(false) };
         Ok(match reference {
@@ -61,7 +59,6 @@ impl View {
     }
 
     /// At most `limit` repositories in the trash, by name and the last deleted one first; with `name`, only those of this name.
-    #[doc(hidden)]
     pub fn trashed_repositories(
         &self,
         name: Option<&RepositoryName>,
@@ -76,7 +73,6 @@ impl View {
     }
 
     /// `None` if the tag or manifest exists, or cannot be restored.
-    #[doc(hidden)]
     pub fn removed(&self, name: &RepositoryName, reference: &Reference) -> Result<Option<Removed>, Error> {
         let (table, item) = match reference {
             Reference::Tag(tag) => (Table::Tag, tag.as_str().as_bytes().to_vec()),
@@ -104,7 +100,6 @@ impl View {
     }
 
     /// True if a person has deleted the image of a tag in the trash.
-    #[doc(hidden)]
     pub fn has_deleted_target(&self, name: &RepositoryName, reference: &Reference) -> Result<bool, Error> {
         let (Reference::Tag(tag), Some(repository)) = (reference, self.repository(name)?) else { return Ok(false) };
         let Some(digest) = self.deleted_tag(repository.id, tag)? else { return Ok(false) };

@@ -12,7 +12,6 @@ const PAGE: usize = 1_000;
 
 impl View {
     /// Bytes that an undo would add, by the names of the repositories. Reads the whole run.
-    #[doc(hidden)]
     pub fn growth_by_undo(&self, run: u64) -> Result<Vec<(String, u64)>, Error> {
         let mut growth = Vec::new();
         for (id, images) in self.images_of_run(run)? {

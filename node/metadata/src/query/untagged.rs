@@ -10,7 +10,6 @@ const LISTED_MAX: usize = 100_000;
 
 impl View {
     /// The record of a manifest, if it is such an image.
-    #[doc(hidden)]
     pub fn untagged_image(&self, id: RepositoryId, digest: &Digest) -> Result<Option<wire::Manifest>, Error> {
         let is_untagged = |manifest: &wire::Manifest| matches!(manifest.waits, Some(Waits::UntaggedMono(_)));
         let Some(manifest) = self.manifest(id, digest)?.filter(is_untagged) else { return Ok(None) };
@@ -22,7 +21,6 @@ impl View {
 
     /// For the repositories of a namespace, or of all if it is empty, the bytes of the usage that only such images need. It reads
     /// at most `limit` of them, so the result may be too low.
-    #[doc(hidden)]
     pub fn untagged_bytes(&self, namespace: &str, mut limit: usize) -> Result<BTreeMap<String, u64>, Error> {
         let mut queued = BTreeMap::<RepositoryId, Vec<Digest>>::new();
         let mut listed = 0;

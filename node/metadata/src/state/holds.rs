@@ -47,6 +47,7 @@ impl Hold {
         self.until() < u64::MAX
     }
 
+    /// Replicated time at which it expires; `u64::MAX` if time alone does not end it.
     pub fn until(&self) -> u64 {
         match self {
             Self::Runs(_) | Self::Adoption | Self::Home(_) => u64::MAX,
@@ -69,6 +70,7 @@ pub fn platform_step_ms(cluster: &wire::Cluster) -> Option<u64> {
     (untagged_ms > 0 && cluster.feature_level >= IMAGE_COUNTS_LEVEL).then(|| PULL_STEP_MAX_MS.min(untagged_ms / 4))
 }
 
+/// True if the actor is the pass that adopts the data of registry:2.
 pub fn is_by_adoption(by: Option<&wire::Actor>) -> bool {
     by.is_some_and(|by| by.kind() == wire::ActorKind::Adoption)
 }
@@ -89,6 +91,7 @@ pub struct Holds<'a> {
 }
 
 impl<'a> Holds<'a> {
+    /// Starts without retention rules, which [`Self::under`] adds. `id` and `name` are those of the repository.
     pub fn new(tables: &'a dyn Tables, cluster: &'a wire::Cluster, id: &'a [u8], name: &'a str) -> Self {
         Self {
             tables,

@@ -7,7 +7,6 @@
 //! [`invariants`] checks that the records are consistent.
 
 mod access;
-#[doc(hidden)]
 pub mod accounts;
 mod acme;
 pub(crate) mod activity;
@@ -21,11 +20,9 @@ mod events;
 mod gc;
 mod guards;
 mod history;
-#[doc(hidden)]
 pub mod holds;
 mod hours;
 pub mod invariants;
-#[doc(hidden)]
 pub mod keys;
 mod links;
 pub(crate) mod local_users;
@@ -38,7 +35,6 @@ pub(crate) mod namespaces;
 mod objects;
 pub(crate) mod purge;
 pub(crate) mod pushes;
-#[doc(hidden)]
 pub mod records;
 mod recovery;
 mod removal;
@@ -53,7 +49,6 @@ mod running;
 pub(crate) mod scans;
 mod sessions;
 mod signatures;
-#[doc(hidden)]
 pub mod sites;
 mod stored_logins;
 mod stores;
@@ -62,21 +57,16 @@ mod tags;
 mod token_keys;
 mod trash;
 mod usage;
-#[doc(hidden)]
 pub mod usage_days;
 
 pub use access::{keep_closed, replace_robot};
 pub(crate) use accounts::person_key;
 pub use apply::{UnknownCommand, UnknownFeatureLevel, apply};
 pub(crate) use events::{RECOVERY_GAP, has_events};
-#[doc(hidden)]
 pub use local_users::replace_local_users;
-#[doc(hidden)]
 pub use purge::restore::{LaterPurges, repeat_purges};
-#[doc(hidden)]
 pub use recovery::{change_cluster, hand_over};
 pub(crate) use repository_trash::trashed_id;
-#[doc(hidden)]
 pub use retention::retention_may_run;
 pub(crate) use retention::{last_pull, run_entry};
 pub(crate) use stored_logins::login_key;
@@ -84,7 +74,6 @@ pub use tables::{MemoryTables, Tables, TablesError, TablesMut};
 pub use token_keys::TokenKeyId;
 pub(crate) use token_keys::token_keys;
 pub(crate) use usage::is_counted;
-#[doc(hidden)]
 pub use usage::paths;
 
 #[cfg(test)]

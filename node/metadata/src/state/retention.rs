@@ -35,7 +35,6 @@ pub(crate) fn run_entry(run: u64, until_mono: u64, repository: &[u8], item: &[u8
 ///
 /// One team's deletes can trip the breaker, and must not stop the confirmed rules of all others. Those only fill the trash, which
 /// loses nothing during the pause.
-#[doc(hidden)]
 pub fn retention_may_run(cluster: &wire::Cluster) -> bool {
     let Some(gc) = cluster.gc.as_ref().filter(|gc| gc.mode() != wire::GcMode::On) else { return true };
 

@@ -35,6 +35,7 @@ pub fn is_own(pairing: &wire::Pairing) -> bool {
     !pairing.url.is_empty()
 }
 
+/// True if this site is the source of the replication, also while it hands that role over to the other site.
 pub fn is_home(pairing: &wire::Pairing) -> bool {
     matches!(pairing.role(), SiteRole::Home | SiteRole::Leaving)
 }
@@ -65,6 +66,8 @@ pub(crate) fn homes_of(tables: &dyn Tables, repository: &str) -> Result<Vec<wire
     Ok(incoming)
 }
 
+/// The reason why replication forbids a change to a repository, if there is one. `replicated` is set if a replication rule makes
+/// the change.
 pub fn fence(
     tables: &dyn Tables,
     repository: &str,

@@ -57,7 +57,6 @@ pub enum Proof {
         id: String,
     },
     /// The password of a user of the directory. A newer record of the account overrules it.
-    #[non_exhaustive]
     Account {
         /// Id of the account.
         key: String,
@@ -71,7 +70,6 @@ pub enum Proof {
         groups: Vec<String>,
     },
     /// The password of a local user.
-    #[non_exhaustive]
     Password {
         /// Changes with the password.
         stamp: String,

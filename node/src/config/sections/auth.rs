@@ -11,7 +11,6 @@ use std::path::PathBuf;
 
 /// Section `auth.local`.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct LocalUsers {
     /// `enabled`
     pub enabled: bool,

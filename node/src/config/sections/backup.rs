@@ -20,7 +20,6 @@ pub struct Backup {
 
 /// The keys of section `backup` for a second store.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct SecondStore {
     /// `backup.store`
     pub driver: Driver,

@@ -67,7 +67,6 @@ section! {
 section! {
     /// Settings that only affect HTTP/1.1.
     #[derive(Clone, Copy, Debug)]
-    #[non_exhaustive]
     pub struct Http1 {
         /// Sends HTTP/1.1 header names in lowercase, as releases up to 0.3.0 did. By default, they are capitalized as
         /// in registry:2, such as `Docker-Content-Digest`. HTTP/2 header names are always lowercase.

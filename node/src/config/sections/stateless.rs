@@ -19,7 +19,6 @@ const REFUSED_SECTIONS: [&str; 3] = ["auth", "access", "cluster"];
 section! {
     /// Section `stateless`.
     #[derive(Clone, Debug)]
-    #[non_exhaustive]
     pub struct Stateless {
         /// Runs this node as a [stateless node](stateless.md). Lists the URLs at which the cluster members serve
         /// clients, such as `https://members.example:5000`. A DNS name can resolve to several members.

@@ -46,7 +46,6 @@ section! {
 section! {
     /// The merging of blobs that came in chunks.
     #[derive(Clone, Copy, Debug)]
-    #[non_exhaustive]
     pub struct Merging {
         /// Rate limit, in bytes per second per node, for [merging blobs that were uploaded in chunks](storage.md) into
         /// single objects, so that their downloads can be redirected. `off` disables merging.

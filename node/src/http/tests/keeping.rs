@@ -213,7 +213,7 @@ async fn a_manifest_is_recorded_once_a_day_and_not_for_scanners() {
     let (cluster, robot) = (&stage.cluster, basic("trivy", &stage.robot("trivy", &["**:pull"]).await));
     let (digest, _) = cluster.push_image("app", "v1", b"layer").await;
     let (by_tag, by_digest) = ("/v2/app/manifests/v1", &format!("/v2/app/manifests/{digest}"));
-    let record = async || cluster.registries[0].record_pulls(None).await.unwrap();
+    let record = async || cluster.registries[0].pulls().record(&cluster.registries[0], None).await.unwrap();
     cluster.by("scanner", Method::GET, by_tag, "").await.expect(200);
     cluster.send(Method::GET, by_tag, &[("authorization", &robot)], "").await.expect(200);
     assert_eq!((record().await, cluster.image("app:v1").await["pulled"].is_null()), (0, true));

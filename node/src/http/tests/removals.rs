@@ -118,6 +118,9 @@ async fn of_a_person_who_may_scan_only_the_requests_of_trivy_are_ignored() {
     for (agent, recorded) in [("trivy/0.70.0 go-containerregistry", 0), ("docker/28.0", 1)] {
         let fields = [("authorization", &*basic("ann", "secret")), ("user-agent", agent)];
         stage.cluster.send(Method::GET, "/v2/app/manifests/v1", &fields, "").await.expect(200);
-        assert_eq!(stage.cluster.registries[0].record_pulls(None).await.unwrap(), recorded);
+        assert_eq!(
+            stage.cluster.registries[0].pulls().record(&stage.cluster.registries[0], None).await.unwrap(),
+            recorded
+        );
     }
 }

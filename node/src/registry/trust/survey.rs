@@ -19,9 +19,6 @@ use std::time::Duration;
 use tokio::{task::yield_now, time::Instant};
 use tracing::debug;
 
-/// Operators filter their logs by this released name.
-const LOG_TARGET: &str = "flotilla_node::registry::survey";
-
 /// Longest time for a plan or a step.
 const LIMIT: Duration = Duration::from_secs(10);
 /// Number of images that a plan names.
@@ -117,7 +114,7 @@ impl TrustService {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    debug!(target: LOG_TARGET, "{name}@{digest} cannot be judged before the next walk: {error}")
+                    debug!("{name}@{digest} cannot be judged before the next walk: {error}")
                 }
             }
             *cursor = walk.cursor();

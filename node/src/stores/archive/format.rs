@@ -208,11 +208,6 @@ impl Content {
         }
     }
 
-    /// True if no message was added.
-    pub fn is_empty(&self) -> bool {
-        self.length == VERSION.len()
-    }
-
     /// The bytes in order, and their SHA-256.
     pub fn finish(mut self) -> (Vec<Bytes>, String) {
         self.close_piece();

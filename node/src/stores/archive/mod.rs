@@ -32,9 +32,7 @@ pub(crate) use archiver::{Destination, Held, Lag};
 pub use metrics::Metrics;
 pub use status::status;
 
-use crate::{
-    blobstore::BlobStore, config::Config, problems::kinds, raft::RaftStore, stores::roles::Stores, workers::Supervisor,
-};
+use crate::{config::Config, problems::kinds, raft::RaftStore, stores::roles::Stores, workers::Supervisor};
 use archiver::{IDLE, Snapshots};
 use expiry::Expiry;
 use std::{sync::Arc, time::Duration};
@@ -48,23 +46,13 @@ const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
 
 /// Opens the archive of a node that belongs to a cluster, unless the archive is disabled.
-pub fn open(
-    config: &Config,
-    raft: &Arc<RaftStore>,
-    blobs: &Arc<dyn BlobStore>,
-    metrics: Metrics,
-) -> anyhow::Result<Option<Arc<Archiver>>> {
-    open_in(config, raft, Stores::single(blobs.clone()), metrics)
-}
-
-/// Like [`open`], in whichever store is the first one.
-pub(crate) fn open_in(
+pub(crate) fn open(
     config: &Config,
     raft: &Arc<RaftStore>,
     stores: Stores,
     metrics: Metrics,
 ) -> anyhow::Result<Option<Arc<Archiver>>> {
-    config.backup.map(|backup| Archiver::for_primary(raft.clone(), stores, backup.window, metrics)).transpose()
+    config.backup.map(|backup| Archiver::new(raft.clone(), stores, backup.window, metrics)).transpose()
 }
 
 /// Starts all tasks of the archive. The one in `services` runs until [`Archiver::close`].

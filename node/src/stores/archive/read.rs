@@ -215,6 +215,7 @@ impl Archive {
     }
 
     /// The newest complete snapshot that `moment` includes.
+    #[cfg(test)]
     pub fn snapshot_before(&self, moment: Moment) -> Option<&Snapshot> {
         self.snapshots.iter().rev().find(|snapshot| moment.includes(snapshot.point()))
     }

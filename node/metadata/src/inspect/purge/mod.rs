@@ -57,7 +57,6 @@ type RemovedLinks = BTreeMap<Bytes, u64>;
 
 impl View {
     /// Plans the purge of one image. Collection must be on, and the caller checks immutable tags. Blocks.
-    #[doc(hidden)]
     pub fn plan_image_purge(
         &self,
         name: &RepositoryName,

@@ -36,7 +36,6 @@ struct Planner<'a> {
 
 impl View {
     /// Plans the purge of everything that was deleted up to `until_wall`. Collection must be on. Blocks.
-    #[doc(hidden)]
     pub fn plan_trash_purge(&self, until_wall: u64) -> Result<PurgePlan, Error> {
         let links = self.count_hidden_links()?;
         let mut planner = Planner { view: self, until_wall, plan: PurgePlan::default(), links, items: 0 };

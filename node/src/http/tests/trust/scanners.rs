@@ -160,7 +160,7 @@ async fn a_scanner_keeps_no_image_and_an_unchanged_result_writes_little() {
     let site = Site::new("").await;
     let (digest, cluster) = (site.push("prod/a", "v1").await, &site.stage.cluster);
     site.stage.get(&site.scanner, "/v2/prod/a/manifests/v1").await.expect(200);
-    assert_eq!(cluster.registries[0].record_pulls(None).await.unwrap(), 0);
+    assert_eq!(cluster.registries[0].pulls().record(&cluster.registries[0], None).await.unwrap(), 0);
     let findings: Value = (0..500).map(|n| finding(&format!("A-{n}"), "high", None)).collect();
     site.report("prod/a", digest, findings.clone()).await;
     site.pass(HOUR);

@@ -33,7 +33,7 @@ async fn each_day_has_its_pushes_pulls_and_bytes_for_ninety_days() {
             site.pull("prod/app", format!("v{day}-{number}")).await.expect(200);
         }
         for registry in &site.stage.cluster.registries {
-            registry.record_pulls(None).await.unwrap();
+            registry.pulls().record(registry, None).await.unwrap();
         }
         of_prod.push([pushes, pushes, view().usage("prod").unwrap().bytes]);
         of_all.push([pushes + 1, pushes, view().cluster().unwrap().blob_bytes]);

@@ -15,7 +15,7 @@ pub(super) use snapshots::Snapshots;
 
 use super::{format::Place, log, metrics::Metrics, progress::Progress};
 use crate::{
-    blobstore::{BlobStore, Key},
+    blobstore::Key,
     metadata::MetadataStore as _,
     raft::RaftStore,
     stores::{
@@ -83,17 +83,8 @@ pub(crate) enum Lag {
 }
 
 impl Archiver {
-    /// Archiver for the cluster of `raft`, which must have recorded the identity of `store`. `window` is `backup.window`.
-    pub fn new(
-        raft: Arc<RaftStore>,
-        store: Arc<dyn BlobStore>,
-        window: Duration,
-        metrics: Metrics,
-    ) -> anyhow::Result<Arc<Self>> {
-        Self::for_primary(raft, Stores::single(store), window, metrics)
-    }
-
-    pub(super) fn for_primary(
+    /// Archiver for the cluster of `raft`, which must have recorded the identity of the first store. `window` is `backup.window`.
+    pub(super) fn new(
         raft: Arc<RaftStore>,
         stores: Stores,
         window: Duration,

@@ -16,6 +16,7 @@ use crate::{
             read::{Archive, Point, operations},
         },
         marker::{Claim, Marker},
+        roles::Stores,
         task::Task,
     },
     workers::Worker as _,
@@ -52,7 +53,8 @@ impl World {
         let objects = Memory::new();
         objects.write_marker(r#"{"cluster_id": "c1", "incarnation": "i1", "token": "t"}"#.into()).await.unwrap();
         let store: Arc<dyn BlobStore> = Arc::new(objects.clone());
-        let archiver = Archiver::new(raft.clone(), store.clone(), Duration::ZERO, Metrics::default()).unwrap();
+        let archiver =
+            Archiver::new(raft.clone(), Stores::single(store.clone()), Duration::ZERO, Metrics::default()).unwrap();
         Self { raft, objects, store, archiver, _dir: dir }
     }
 
@@ -98,7 +100,9 @@ async fn a_new_leader_continues_the_archive_without_a_gap() {
         write(&world.raft, id).await;
     }
     let last = world.raft.status().applied_index;
-    let next = Archiver::new(world.raft.clone(), world.store.clone(), Duration::ZERO, Metrics::default()).unwrap();
+    let next =
+        Archiver::new(world.raft.clone(), Stores::single(world.store.clone()), Duration::ZERO, Metrics::default())
+            .unwrap();
     let mut tasks = JoinSet::new();
     tasks.spawn(next.clone().run());
     next.close().await;
@@ -149,7 +153,9 @@ async fn a_snapshot_follows_the_hole_if_the_log_was_purged_before_it_was_archive
         write(&world.raft, id).await;
     }
     until("the log is purged", || (world.raft.status().purged_index > last + 10).then_some(())).await;
-    let next = Archiver::new(world.raft.clone(), world.store.clone(), Duration::ZERO, Metrics::default()).unwrap();
+    let next =
+        Archiver::new(world.raft.clone(), Stores::single(world.store.clone()), Duration::ZERO, Metrics::default())
+            .unwrap();
     let mut tasks = JoinSet::new();
     tasks.spawn(next.clone().run());
     until("a hole", || next.progress().filter(|progress| progress.reach().is_none())).await;
@@ -204,7 +210,9 @@ async fn the_log_up_to_a_snapshot_is_archived_by_the_next_leader() {
     let stop = CancellationToken::new();
     crate::stores::archive::write::snapshot(&*world.store, &place(), state, None, &stop).await.unwrap().unwrap();
     assert_eq!(world.archive().await.spans().await.unwrap().len(), 2);
-    let next = Archiver::new(world.raft.clone(), world.store.clone(), Duration::ZERO, Metrics::default()).unwrap();
+    let next =
+        Archiver::new(world.raft.clone(), Stores::single(world.store.clone()), Duration::ZERO, Metrics::default())
+            .unwrap();
     let mut tasks = JoinSet::new();
     tasks.spawn(next.clone().run());
     next.close().await;
@@ -301,7 +309,9 @@ async fn a_damaged_last_object_does_not_stop_the_archive() {
     world.archiver.close().await;
     let last = world.objects.keys().into_iter().filter(|key| key.as_str().contains("/log/")).max().unwrap();
     replace(&world.objects, &last, Bytes::from_static(b"damaged")).await;
-    let next = Archiver::new(world.raft.clone(), world.store.clone(), Duration::ZERO, Metrics::default()).unwrap();
+    let next =
+        Archiver::new(world.raft.clone(), Stores::single(world.store.clone()), Duration::ZERO, Metrics::default())
+            .unwrap();
     tasks.spawn(next.clone().run());
     assert!(until("a look at the archive", || next.progress()).await.is_snapshot_due(0, u64::MAX));
     next.close().await;

@@ -199,8 +199,8 @@ impl World {
     }
 
     pub async fn pull(&self, repository: &str, image: u32) {
-        self.registry.note_pull(&Grant::of_operator(repository.parse().unwrap(), None), digest(image));
-        self.registry.record_pulls(None).await.unwrap();
+        self.registry.pulls().note(&Grant::of_operator(repository.parse().unwrap(), None), digest(image));
+        self.registry.pulls().record(&self.registry, None).await.unwrap();
     }
 
     pub async fn delete(&self, repository: &str, image: u32) {

@@ -1,5 +1,7 @@
 //! The data of Debian's registry:2 is taken over where it lies.
 
+mod guard;
+
 use flotilla_tests::{
     bucket::Store,
     cluster::{Cluster, Node, Storage},
@@ -101,7 +103,7 @@ async fn fill(old: Debian, engine: &Dockerd, dir: &Path) -> (Vec<String>, Layout
             client.send(Method::DELETE, &path).await.unwrap().expect(202).unwrap();
         }
         if tag == "collected" {
-            old.collect().await.unwrap();
+            old.collect(&[]).await.unwrap();
         }
         untagged.push(path);
     }

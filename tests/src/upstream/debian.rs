@@ -46,11 +46,11 @@ impl Debian {
         Ok(Self { listen, _process: process, dir })
     }
 
-    /// Runs its `garbage-collect`.
-    pub async fn collect(&self) -> Result<String> {
+    /// Runs its `garbage-collect` with these flags.
+    pub async fn collect(&self, flags: &[&str]) -> Result<String> {
         let mut command = Command::new("docker-registry");
-        run(command.env_remove("AWS_CA_BUNDLE").arg("garbage-collect").arg(self.dir.path().join("config.yml")), LIMIT)
-            .await
+        command.env_remove("AWS_CA_BUNDLE").arg("garbage-collect").args(flags);
+        run(command.arg(self.dir.path().join("config.yml")), LIMIT).await
     }
 
     /// Its address as a URL.

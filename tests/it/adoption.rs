@@ -59,7 +59,9 @@ async fn answers(address: &str, untagged: &[String]) -> BTreeMap<String, String>
                 format!("{} {}", answer.header("content-type"), digest_of(&answer.body))
             }
             None => {
-                let (repositories, tags) = (texts(&body["repositories"]), texts(&body["tags"]));
+                let (mut repositories, tags) = (texts(&body["repositories"]), texts(&body["tags"]));
+                // registry:2 lists the guard against its collector.
+                repositories.remove("0-flotilla-guard");
                 paths.extend(repositories.iter().map(|name| format!("/v2/{name}/tags/list")));
                 paths.extend(tags.iter().map(|tag| path.replace("tags/list", &format!("manifests/{tag}"))));
                 format!("{repositories:?} {tags:?}")
@@ -209,11 +211,12 @@ async fn story(mut garage: Option<Garage>) {
         assert_eq!(old_tree(&store).await, tree);
         std::fs::remove_dir_all(dir.join("docker")).unwrap();
     }
-    // Each blob is one object, and the marker is another.
+    // Each blob is one object. The marker is another, and the guard in a bucket has two.
+    let others = if garage.is_some() { 3 } else { 1 };
     wait_for("the live set", LIMIT, || async {
         let blobs = ask_json(node, &["status"]).await["blobs"].as_u64().unwrap();
         let is_clean = ask_json(node, &["adopt", "status"]).await["owns_tree"] == false;
-        (is_clean && store.objects().await.unwrap().len() as u64 == blobs + 1).then_some(())
+        (is_clean && store.objects().await.unwrap().len() as u64 == blobs + others).then_some(())
     })
     .await;
     assert_eq!(store.multipart_uploads().await.unwrap(), [""; 0]);

@@ -147,7 +147,9 @@ async fn adoption(cloud: Cloud) {
     assert_eq!(digest_of(&client.get("/v2/team/app/manifests/v1").await.unwrap().body), image);
     assert_eq!(redirected(&client, &format!("/v2/team/app/blobs/{layer}"), &[]).await.body, "layer of old");
     cluster.nodes[0].ask(&["adopt", "commit"]).await;
-    wait_for("only the layer and the config", LIMIT, || ready((cloud.blobs().len() == 2).then_some(()))).await;
+    wait_for("only the layer, the config and the guard", LIMIT, || ready((cloud.blobs().len() == 4).then_some(())))
+        .await;
+    assert_eq!(cloud.blobs().keys().filter(|name| name.contains("/0-flotilla-guard/")).count(), 2);
     cluster.nodes[0].ask(&["verify", "--hash"]).await;
 }
 

@@ -1,6 +1,7 @@
 //! The cluster as the target of a pass, and the worker that runs the passes.
 
 use super::{
+    guard::write_guard,
     pass::Pass,
     target::{Change, Item, Refusal, Target},
 };
@@ -26,7 +27,7 @@ use std::{
     time::Duration,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::info;
+use tracing::{info, warn};
 use uuid::Uuid;
 use wire::{AdoptObstacle, adopt_item, steer_adoption::Step};
 
@@ -227,6 +228,12 @@ impl Worker for Adopter {
         info!("pass {} over the data of registry:2 begins", self.pass);
         let run = async {
             ensure_ours(&**self.registry.metadata(), &*self.store).await?;
+            // Before the first old key is recorded. After a failure, the worker of the guard retries and reports it.
+            if !self.store.links()
+                && let Err(error) = write_guard(&*self.store).await
+            {
+                warn!("{error:#}");
+            }
             Pass::new(&*self.store, self, FINDINGS_MAX).run(adoption.deletes).await
         };
         match stop.run_until_cancelled(run).await {

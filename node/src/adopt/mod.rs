@@ -1,4 +1,4 @@
-//! Takes over the data of registry:2 where it lies, in passes over its tree that change nothing there.
+//! Takes over the data of registry:2 where it lies, in passes over its tree that change none of its files.
 //!
 //! `layout` says what a path means, `examine` reads a link and its manifest, and `pass` goes through all links. It
 //! hands them to a target: the cluster (`intake`), or a tally (`rehearsal`). So a rehearsal finds what a pass would
@@ -15,11 +15,12 @@
 //! In a directory, a blob gets a hard link under the key of an upload session, and is then an object like any other. In
 //! a bucket, the state records its old key. Until the commit, collection only forgets such an object, and does not
 //! condemn it. After the commit, no old key is recorded again, and `gc::old_tree` deletes those that the state
-//! lacks.
+//! lacks. `guard` keeps the collector of registry:2 away from the others.
 
 mod choice;
 mod examine;
 mod findings;
+mod guard;
 mod intake;
 mod layout;
 #[cfg(test)]
@@ -33,6 +34,7 @@ mod target;
 mod tests;
 
 pub(crate) use choice::Choice;
+pub(crate) use guard::CollectorGuard;
 pub use intake::Adopter;
 pub(crate) use proof::list;
 pub use rehearsal::{Rehearsed, rehearse};

@@ -5,7 +5,7 @@ use super::examine::{self, Failure, Found};
 use super::findings::Findings;
 use super::layout::{self, Entry, REPOSITORIES};
 use super::target::{Change, Item, Target};
-use crate::blobstore::{BlobStore, OldFile};
+use crate::blobstore::{BlobStore, Key, OldFile};
 use anyhow::{Context as _, Result};
 use flotilla_proto::admin::adoption::Kind;
 use flotilla_proto::oci::{Digest, RepositoryName, Tag};
@@ -13,6 +13,7 @@ use flotilla_proto::wire::metadata as wire;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use std::{
     collections::{HashMap, HashSet},
+    future::ready,
     mem::take,
     time::Duration,
 };
@@ -114,7 +115,9 @@ impl<'a> Pass<'a> {
     /// Runs to the end. With `deletes`, links that have vanished since the last pass are deleted in the target.
     pub(super) async fn run(mut self, deletes: bool) -> Result<wire::AdoptionReport> {
         let (store, target, mut reported) = (self.store, self.target, Instant::now());
-        let files = store.old_files(REPOSITORIES).map(|file| file.context("cannot list the files of registry:2"));
+        let files =
+            store.old_files(REPOSITORIES).try_filter(|file| ready(!file.path.starts_with(Key::OLD_GUARD))).boxed();
+        let files = files.map(|file| file.context("cannot list the files of registry:2"));
         let reads = if store.links() { READS_DIRECTORY } else { READS_BUCKET };
         let mut files = files.map(|file| async move { read(store, target, file?).await }).buffered(reads).boxed();
         while let Some((file, read)) = files.try_next().await? {

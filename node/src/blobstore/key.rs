@@ -20,6 +20,8 @@ pub struct KeyError;
 impl Key {
     /// Common prefix of the keys of the archive.
     pub const ARCHIVE: &str = "backup/";
+    /// Path in the old tree of the folder that stops the garbage collector of registry:2 (`adopt::guard`).
+    pub const OLD_GUARD: &str = "repositories/0-flotilla-guard/";
 
     /// Creates the key of the `n`-th object that process `boot_id` writes in session `session_id`. `hour` is the replicated
     /// monotonic hour in which the session was opened. Fails if an ID is empty or contains an unsafe character.
@@ -46,7 +48,7 @@ impl Key {
         if is_path && text.len() <= LENGTH_MAX { Ok(Self(text.to_owned())) } else { Err(KeyError) }
     }
 
-    /// Key of a file of registry:2, by its path in the old tree. It is never written. `parse` accepts only those of blobs.
+    /// Key of a file of registry:2, by its path in the old tree. `parse` accepts only those of blobs.
     pub fn old(path: &str) -> Result<Self, KeyError> {
         if path.split('/').any(|part| part == "..") { Err(KeyError) } else { Ok(Self(format!("{OLD_TREE}{path}"))) }
     }

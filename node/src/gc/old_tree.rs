@@ -1,5 +1,5 @@
 //! Deletes what is left of registry:2 in a bucket after the commit: links, uploads, and blobs that are not recorded. No object
-//! there is ever recorded again, so this races with nothing.
+//! there is ever recorded again, so this races with nothing. The guard against the collector of registry:2 stays.
 //!
 //! It begins `gc.deletedelay` after the commit. Until then, the archive can restore moments that need the whole tree.
 
@@ -49,7 +49,8 @@ impl Worker for OldTree {
                 return Ok(Report { done, more: false });
             }
             let (view, mut unneeded) = (self.setup.metadata.view()?, Vec::new());
-            for key in page.iter().filter_map(|file| Key::old(&file.path).ok()) {
+            let files = page.iter().filter(|file| !file.path.starts_with(Key::OLD_GUARD));
+            for key in files.filter_map(|file| Key::old(&file.path).ok()) {
                 unneeded.extend(view.object(key.as_str())?.is_none().then_some(key));
             }
             drop(view);

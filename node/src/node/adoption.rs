@@ -2,7 +2,7 @@
 
 use super::{Node, readiness};
 use crate::{
-    adopt::{self, Adopter},
+    adopt::{self, Adopter, CollectorGuard},
     lifecycle::Readiness,
     metadata::MetadataStore,
     stores::ownership::establish,
@@ -19,11 +19,12 @@ use tracing::warn;
 const PASS_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Node {
-    /// Starts the worker for passes. If the store has data of registry:2, waits for the end of the first one.
+    /// Starts the workers for the passes and the guard. If the store has data of registry:2, waits for the end of the first one.
     pub(super) async fn adopt(&self) -> anyhow::Result<()> {
         let (raft, metadata): (_, &dyn MetadataStore) = (self.raft.clone(), &*self.raft);
         let adopter = Adopter::new(self.registry.clone(), self.blobs.clone(), Arc::new(move || raft.is_leader()));
         self.supervisor.run(adopter, Adopter::INTERVAL);
+        self.supervisor.run(CollectorGuard::new(self.raft.clone(), self.blobs.clone()), CollectorGuard::INTERVAL);
         if adopt::status(&metadata.view()?)?.is_some_and(|adoption| adoption.done > 0 && !adoption.committed) {
             return self.repeat_pass().await;
         }

@@ -162,7 +162,7 @@ fn print(adoption: &Adoption) -> anyhow::Result<()> {
         None => format!("pass {pass}: {counts}; {} taken over, {left} left behind", count(*changed, "change")),
     })?;
     line(&match (adoption.committed, adoption.cleans_in_ms) {
-        (false, _) => "not committed: Flotilla changes nothing in the old tree".to_owned(),
+        (false, _) => "not committed: Flotilla changes no file of registry:2".to_owned(),
         (true, Some(0)) => {
             "committed: the garbage collection deletes the unused files of the old tree, unless it is paused".to_owned()
         }

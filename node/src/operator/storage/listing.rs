@@ -71,6 +71,7 @@ enum Explanation {
     BeingDeleted,
     Unrecorded,
     OldTree,
+    OldTreeGuard,
     /// A file beside the folders, like the marker.
     TopLevel,
     ForeignFolder(String),
@@ -87,6 +88,7 @@ impl Explanation {
         Ok(match (view.object(key)?.and_then(|object| object.state), in_archive.unwrap_or(key).split_once('/')) {
             (Some(State::Live(_)), _) => Self::Recorded,
             (Some(State::Deleting(_)), _) => Self::BeingDeleted,
+            _ if key.strip_prefix(OLD_TREE).is_some_and(|path| path.starts_with(Key::OLD_GUARD)) => Self::OldTreeGuard,
             _ if key.starts_with(OLD_TREE) => Self::OldTree,
             (None, Some((id, _))) if is_ours(id) && in_archive.is_some() => Self::Backup,
             (None, Some((id, _))) if is_ours(id) => Self::Unrecorded,
@@ -103,6 +105,7 @@ impl Explanation {
             Self::BeingDeleted => "being deleted now; if this persists, the blob store is rejecting deletes".to_owned(),
             Self::Unrecorded => "uploaded just now, or left by a crash and removed after gc.sweepdelay".to_owned(),
             Self::OldTree => "files of registry:2, which `flotillactl adopt commit` removes".to_owned(),
+            Self::OldTreeGuard => "the guard that stops registry:2's garbage-collect: do not remove it".to_owned(),
             Self::TopLevel => "files outside of any folder, such as the marker of this cluster".to_owned(),
             Self::ForeignFolder(folder) => format!("{}, a folder of another cluster or program", visible(folder)),
             Self::DataDirectory(folder) => {

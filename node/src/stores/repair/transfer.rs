@@ -108,7 +108,7 @@ async fn outcome(result: Result<(), Failure>, source: &dyn BlobStore, segment: &
 }
 
 /// Removes what an interrupted copy has left. Credentials without the right to do so leave it to a lifecycle rule.
-async fn abort_unfinished(store: &dyn BlobStore, key: &Key) {
+pub(crate) async fn abort_unfinished(store: &dyn BlobStore, key: &Key) {
     let folder = key.as_str().trim_end_matches(|letter| letter != '/');
     for upload in store.uploads(folder).await.unwrap_or_default().iter().filter(|upload| upload.key == *key) {
         _ = store.abort(upload).await;

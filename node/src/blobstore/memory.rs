@@ -28,6 +28,7 @@ struct Objects {
     are_all_unreadable: bool,
     marker: Option<Bytes>,
     allows_overwrites: bool,
+    loses_overwrites: bool,
     shortage: u64,
 }
 
@@ -69,6 +70,12 @@ impl Memory {
     #[cfg(test)]
     pub(crate) fn allow_overwrites(&self) {
         self.lock().allows_overwrites = true;
+    }
+
+    /// Lets a write of an existing key report success, and leave the old object.
+    #[cfg(test)]
+    pub(crate) fn lose_overwrites(&self, are_lost: bool) {
+        self.lock().loses_overwrites = are_lost;
     }
 
     fn lock(&self) -> MutexGuard<'_, Objects> {
@@ -196,6 +203,9 @@ impl ObjectWriter for Writer {
         let refused = |why| Err(Error::refused(format!("{key} {why}")));
         if held.uploads.remove(&self.id).is_none() {
             return refused("was aborted");
+        }
+        if held.loses_overwrites && held.objects.contains_key(&key) {
+            return Ok(length);
         }
         held.unreadable.remove(&key);
         match held.objects.insert(key.clone(), bytes.freeze()) {

@@ -53,6 +53,38 @@ async fn missing_and_damaged_objects_are_served_and_repaired() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_whose_write_fails_is_reported_and_repeated() {
+    let bucket = Bucket::start().await;
+    let mut cluster = Cluster::builder().nodes(1).redirects().prepare().unwrap();
+    let second = folder(&cluster, "second");
+    start_with(&mut cluster, &bucket.driver(), Some(&directory(&second))).await;
+    let node = &cluster.nodes[0];
+    let layer = push(&node.client(), "v1", 400_000).await;
+    copied(node).await;
+
+    // The damaged object has the right length, so a failed write looks like one whose response was lost.
+    let (name, original) = bucket.content.contents().into_iter().find(|(_, bytes)| bytes.len() == 400_000).unwrap();
+    let mut damaged = original.to_vec();
+    damaged[0] ^= 1;
+    bucket.content.put(&name, &damaged);
+    let unwritable = name.clone();
+    bucket.set_fault(move |asked| {
+        let path = percent_encoding::percent_decode_str(asked.uri().path()).decode_utf8_lossy();
+        let fails = asked.method() == Method::PUT && path.ends_with(&unwritable);
+        fails.then(|| gcs::error(500, "InternalError").map(full))
+    });
+
+    let (code, page) = ctl(node, "verify --hash").await;
+    assert!(code != 0 && page.contains("cannot repair"), "{page}");
+    // No client is redirected to the damaged object.
+    pull(node, &layer).await.unwrap();
+
+    bucket.set_fault(|_| None);
+    node.wait_log("copied an object from the second store").await;
+    assert!(bucket.content.contents()[&name] == original, "the log has a repair, but the object is damaged");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn while_the_bucket_is_down_or_lacks_a_blob_nobody_is_redirected_to_it() {
     let bucket = Bucket::start().await;
     let mut cluster = Cluster::builder().nodes(1).redirects().prepare().unwrap();

@@ -10,7 +10,10 @@ use crate::{
     metadata::{Command, MetadataStore as _, local::LocalStore, query::Blob},
     rate::Rate,
     registry::{Chunk, Registry, Settings},
-    stores::{marker::Marker, roles::tests::two},
+    stores::{
+        marker::Marker,
+        roles::{Stores, tests::two},
+    },
 };
 use flotilla_proto::{
     metadata::KEPT_COPIES_LEVEL,
@@ -38,6 +41,7 @@ struct World {
     healer: Healer,
     primary: Memory,
     secondary: Memory,
+    stores: Stores,
     digest: Digest,
 }
 
@@ -61,6 +65,7 @@ impl World {
             metadata,
             primary,
             secondary,
+            stores,
             digest: Digest::of(Algorithm::Sha256, LAYER),
         };
         world.record_copy(7);
@@ -133,6 +138,37 @@ async fn a_blob_is_lost_only_if_no_store_has_it() {
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_that_cannot_be_read_back_fails_and_stays_queued() {
+    for in_primary in [Object::Damaged, Object::Unreadable] {
+        let world = World::with(in_primary, Object::Intact).await;
+        world.primary.lose_overwrites(true);
+        world.heal_or_mark().await.unwrap_err();
+        assert_eq!(world.stores.damaged(), [world.key()], "{in_primary:?}");
+        assert!(!world.blob().suspect, "the second store still has the blob");
+
+        world.primary.lose_overwrites(false);
+        assert!(!world.heal_or_mark().await.unwrap());
+        assert_eq!(world.stores.damaged(), []);
+        assert_eq!(contract::get(&world.primary, &world.key(), 0..5).await.unwrap(), LAYER);
+    }
+}
+
+#[tokio::test]
+async fn an_object_without_checksums_is_read_back_too() {
+    let key = contract::key();
+    let segment = Segment { key: key.to_string(), length: 5, ..Segment::default() };
+    let source = holding(&key, "layer").await;
+    let target = holding(&key, "lazer").await;
+    target.allow_overwrites();
+
+    target.lose_overwrites(true);
+    replace(&source, &target, &segment, &Rate::new(None)).await.unwrap_err();
+
+    target.lose_overwrites(false);
+    assert_eq!(replace(&source, &target, &segment, &Rate::new(None)).await.unwrap(), Copied::Done);
 }
 
 #[tokio::test]

@@ -1,7 +1,8 @@
 //! Storage of blob data: immutable objects under opaque keys that are never reused.
 //!
-//! Each key is written exactly once, by one request handler. This module knows nothing about repositories, digests or
-//! metadata. `fs`, `s3`, `cloud` and `memory` implement [`BlobStore`]; `contract` is the test suite that all must pass.
+//! One request handler writes each key. Only a repair writes it again, with the same bytes, and must read the object back
+//! (`stores::repair::transfer`). This module knows nothing about repositories, digests or metadata.
+//! `fs`, `s3`, `cloud` and `memory` implement [`BlobStore`]; `contract` is the test suite that all must pass.
 //! Read `key` next.
 
 mod bucket;
@@ -166,7 +167,7 @@ pub trait BlobStore: Send + Sync + 'static {
         u64::MAX
     }
 
-    /// Starts the only write of `key`. No object is visible under the key before [`ObjectWriter::finish`] is called.
+    /// Starts a write of `key`. No new object is visible under the key before [`ObjectWriter::finish`] is called.
     async fn writer(&self, key: Key) -> Result<Box<dyn ObjectWriter>, Error>;
 
     /// Reads the bytes `range` of an object; fewer if the object is shorter. An object is readable as soon as its write
@@ -183,7 +184,8 @@ pub trait BlobStore: Send + Sync + 'static {
         None
     }
 
-    /// Reports an object as damaged. Returns true if a second store has one of this length, from which it is read from now on.
+    /// Reports an object as damaged. Returns true if a second store has one of this length, from which pulls read it until
+    /// it is repaired.
     async fn use_copy(&self, _key: &Key, _length: u64) -> bool {
         false
     }
@@ -282,14 +284,14 @@ pub trait BlobStore: Send + Sync + 'static {
     fn describe(&self) -> String;
 }
 
-/// The only write of an object. Dropping it without [`ObjectWriter::finish`] aborts the write in the background.
+/// The write of an object. Dropping it without [`ObjectWriter::finish`] aborts the write in the background.
 #[async_trait]
 pub trait ObjectWriter: Send {
     /// Appends bytes; waits while buffers are full (back-pressure).
     async fn write(&mut self, bytes: Bytes) -> Result<(), Error>;
 
     /// Makes the object durable and visible, and returns its length. After an error the object may or may not exist; its key
-    /// must not be written again.
+    /// must not get other bytes. If the key already had an object of this length, success does not prove that it was replaced.
     async fn finish(self: Box<Self>) -> Result<u64, Error>;
 
     /// Aborts the write and removes its data.

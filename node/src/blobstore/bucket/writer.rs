@@ -91,11 +91,12 @@ pub(in crate::blobstore) async fn trial(bucket: Arc<dyn Bucket>, key: &Key) -> R
     Ok(())
 }
 
-/// Checks if the object was written completely although the request failed. Returns `error` if not.
+/// Checks if the object was written completely although the request failed. Returns `error` if not. It cannot tell the object from
+/// an earlier one of the same length, so a caller that writes a key again must check the result itself.
 async fn arrived(bucket: &dyn Bucket, path: &str, length: u64, error: Error) -> Result<(), Error> {
     match bucket.head(path).await {
         Ok(Some(found)) if found == length => {
-            tracing::info!(key = path, %error, "the object was written, although the request failed");
+            tracing::info!(key = path, %error, "a write request failed, but the store has an object of its length");
             Ok(())
         }
         _ => Err(error),

@@ -97,7 +97,7 @@ impl Healer {
                 return Ok(false);
             }
         }
-        Ok(true)
+        has_digest(&self.primary, &segments, digest, rate).await
     }
 
     /// Repairs a blob that was found damaged in the primary, or else marks it as suspect. Returns true if it was marked.
@@ -158,11 +158,19 @@ impl Healer {
         if !self.unless_given_up(has_copy(&*secondary, segment).await)? {
             return Ok(false);
         }
-        if transfer::replace(&*secondary, &*self.primary, segment, &Rate::new(None)).await? == Copied::SourceLost {
-            return Ok(false);
+
+        let key = key_of(segment)?;
+        match transfer::replace(&*secondary, &*self.primary, segment, &Rate::new(None)).await {
+            Ok(Copied::Done) => {}
+            Ok(Copied::SourceLost) => return Ok(false),
+            Err(error) => {
+                // `verify` and the rehash do not come back to this object, but the worker for damaged objects does.
+                self.primary.use_copy(&key, segment.length).await;
+                return Err(error);
+            }
         }
 
-        self.primary.note_repair(&key_of(segment)?);
+        self.primary.note_repair(&key);
         info!(object.key = segment.key, "copied an object from the second store to the first");
         Ok(true)
     }

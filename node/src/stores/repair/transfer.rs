@@ -1,4 +1,7 @@
 //! Copies one object between two stores, and checks its bytes on the way. A copy with wrong bytes never becomes visible.
+//!
+//! A write that replaces an object is read back. Its success alone proves nothing: after a failed request, a bucket's writer
+//! accepts any object of the right length, and a store that has damaged an object may also lose the write.
 
 use crate::{
     blobstore::{BlobStore, ByteStream, Error, Key},
@@ -6,7 +9,7 @@ use crate::{
     rate::Rate,
     stores::integrity::diagnose,
 };
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use flotilla_proto::{
     metadata::OLD_TREE,
@@ -55,10 +58,12 @@ pub(crate) async fn copy(
         Some(_) => return replace(from, to, segment, rate).await,
         None => abort_unfinished(to, &key).await,
     }
-    outcome(write(from, to, &key, segment, rate).await, from, segment).await
+    let written = outcome(write(from, to, &key, segment, rate).await, from, segment).await?;
+    Ok(if written.is_some() { Copied::Done } else { Copied::SourceLost })
 }
 
-/// Writes the object although `to` has one under its key. That one stays if the source is not intact.
+/// Writes the object although `to` has one under its key. That one stays if the source is not intact. Fails unless `to` then
+/// returns the written bytes.
 pub(crate) async fn replace(
     from: &dyn BlobStore,
     to: &dyn BlobStore,
@@ -76,35 +81,55 @@ pub(crate) async fn replace(
     if to.links() {
         abort_unfinished(to, &key).await;
     }
-    outcome(write(from, to, &key, segment, rate).await, from, segment).await
+    let written = outcome(write(from, to, &key, segment, rate).await, from, segment).await?;
+    if written.is_none() {
+        return Ok(Copied::SourceLost);
+    }
+
+    // The CRCs also cover an object whose record has no checksums.
+    let stored = crc_if_intact(to, segment).await.context("cannot read a repaired object back")?;
+    ensure!(stored == written, "object {key} is still damaged in {} after it was written again", to.describe());
+    Ok(Copied::Done)
 }
 
 /// True if the store has the object with its length and its checksums.
 pub(crate) async fn is_intact(store: &dyn BlobStore, segment: &Segment) -> anyhow::Result<bool> {
+    Ok(crc_if_intact(store, segment).await?.is_some())
+}
+
+/// The CRC-32C of the whole object; `None` if the store lacks it, or has damaged it.
+async fn crc_if_intact(store: &dyn BlobStore, segment: &Segment) -> anyhow::Result<Option<u32>> {
     let key = key_of(segment)?;
     let read = async {
         let mut source = Source::open(store, &key, segment).await?;
         while source.next().await?.is_some() {}
-        Ok(())
+        Ok(source.crc)
     };
-    Ok(outcome(read.await, store, segment).await? == Copied::Done && store.length(&key).await? == Some(segment.length))
+    let Some(crc) = outcome(read.await, store, segment).await? else { return Ok(None) };
+
+    let has_length = store.length(&key).await? == Some(segment.length);
+    Ok(has_length.then_some(crc))
 }
 
 pub(crate) fn key_of(segment: &Segment) -> anyhow::Result<Key> {
     segment.key.parse().with_context(|| format!("invalid object key in the metadata: {}", segment.key))
 }
 
-/// Interprets the result of a read of `segment` from `source`.
-async fn outcome(result: Result<(), Failure>, source: &dyn BlobStore, segment: &Segment) -> anyhow::Result<Copied> {
-    let copied = match result {
-        Ok(()) => Ok(Copied::Done),
-        Err(Failure::Corrupt) => Ok(Copied::SourceLost),
+/// Interprets the result of a read of `segment` from `source`: the CRC-32C of its bytes, or `None` if `source` has lost it.
+async fn outcome(
+    result: Result<u32, Failure>,
+    source: &dyn BlobStore,
+    segment: &Segment,
+) -> anyhow::Result<Option<u32>> {
+    let crc = match result {
+        Ok(crc) => Ok(Some(crc)),
+        Err(Failure::Corrupt) => Ok(None),
         Err(Failure::Source(error)) => {
-            diagnose(source, &[(key_of(segment)?, segment.length)], error).await.map(|_| Copied::SourceLost)
+            diagnose(source, &[(key_of(segment)?, segment.length)], error).await.map(|_| None)
         }
         Err(Failure::Target(error)) => Err(error),
     };
-    copied.with_context(|| format!("object {}", segment.key))
+    crc.with_context(|| format!("object {}", segment.key))
 }
 
 /// Removes what an interrupted copy has left. Credentials without the right to do so leave it to a lifecycle rule.
@@ -115,13 +140,14 @@ pub(crate) async fn abort_unfinished(store: &dyn BlobStore, key: &Key) {
     }
 }
 
+/// Returns the CRC-32C of the written bytes.
 async fn write(
     from: &dyn BlobStore,
     to: &dyn BlobStore,
     key: &Key,
     segment: &Segment,
     rate: &Rate,
-) -> Result<(), Failure> {
+) -> Result<u32, Failure> {
     let mut source = Source::open(from, key, segment).await?;
     let mut writer = to.writer(key.clone()).await.map_err(Failure::Target)?;
     let pour = async {
@@ -129,10 +155,10 @@ async fn write(
             rate.pay(piece.len() as u64).await;
             writer.write(piece).await.map_err(Failure::Target)?;
         }
-        Ok(())
+        Ok(source.crc)
     };
     match pour.await {
-        Ok(()) => writer.finish().await.map(drop).map_err(Failure::Target),
+        Ok(crc) => writer.finish().await.map(|_| crc).map_err(Failure::Target),
         Err(failure) => {
             writer.abort().await;
             Err(failure)
@@ -145,6 +171,8 @@ struct Source {
     pieces: ByteStream,
     left: u64,
     check: Check,
+    /// CRC-32C of all bytes so far.
+    crc: u32,
     /// For a file of registry:2, which has no checksums: the digest in its key.
     digest: Option<(Digest, Hasher)>,
 }
@@ -157,6 +185,7 @@ impl Source {
             pieces: store.read(key, range).await.map_err(Failure::Source)?,
             left: segment.length,
             check,
+            crc: 0,
             digest: digest.map(|digest| (digest, Hasher::new(digest.algorithm()))),
         })
     }
@@ -168,6 +197,7 @@ impl Source {
         };
         self.left = self.left.checked_sub(piece.len() as u64).ok_or(Failure::Corrupt)?;
         self.check.update(&piece).map_err(|_| Failure::Corrupt)?;
+        self.crc = crc32c::crc32c_append(self.crc, &piece);
         if let Some((_, hasher)) = &mut self.digest {
             hasher.update(&piece);
         }

@@ -42,7 +42,7 @@ impl BlobStore for Primary {
     }
 
     async fn use_copy(&self, key: &Key, length: u64) -> bool {
-        match self.fallback() {
+        match self.stores.pair() {
             Some(pair) => self.stores.prefer_secondary(&pair, key, length).await,
             None => false,
         }

@@ -78,14 +78,15 @@ impl Writer {
     }
 }
 
-/// Writes one byte at once, and then as the only part of an upload. Parts can need further permissions.
+/// Writes a tiny object at once, and then another as the only part of an upload. Parts can need further permissions.
 pub(in crate::blobstore) async fn trial(bucket: Arc<dyn Bucket>, key: &Key) -> Result<(), Error> {
-    for has_parts in [false, true] {
+    // With equal lengths, `arrived` would take the first object for the result of a failed upload.
+    for (has_parts, content) in [(false, "\n"), (true, "\n\n")] {
         let mut writer = Box::new(Writer::new(bucket.clone(), key));
         if has_parts {
             writer.upload = Some(Upload::create(bucket.clone(), writer.path.clone()).await?);
         }
-        writer.write(Bytes::from_static(b"\n")).await?;
+        writer.write(Bytes::from_static(content.as_bytes())).await?;
         writer.finish().await?;
     }
     Ok(())

@@ -88,6 +88,16 @@ pub async fn pull(node: &Node, path: &str) {
     assert!(path.ends_with(&digest_of(&node.client().get(path).await.unwrap().body)), "{path}");
 }
 
+/// Pulls a blob in ranges of `chunk` bytes, so that no response has all of it.
+async fn pull_in_ranges(node: &Node, path: &str, size: u64, chunk: u64) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for start in (0..size).step_by(chunk as usize) {
+        let range = format!("bytes={start}-{}", start + chunk - 1);
+        bytes.extend_from_slice(&get(node, path, &[("range", &range)]).await.expect(206).unwrap().body);
+    }
+    bytes
+}
+
 async fn get(node: &Node, path: &str, headers: &[(&str, &str)]) -> Response {
     node.client().send_body(Method::GET, path, headers, empty()).await.unwrap()
 }

@@ -131,12 +131,8 @@ async fn a_node_that_reaches_no_member_does_not_hold_its_clients() {
     wait_for("the member's return", PATIENCE, || async { node.client().get("/v2/").await.ok() }).await;
 }
 
-#[tokio::test]
-async fn a_forged_copy_fails_one_pull_and_is_replaced() {
-    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
-    let member = cluster.nodes[0].http.clone();
-    let forges = Arc::new(AtomicBool::new(false));
-    let is_forging = forges.clone();
+/// A peer that gets its blocks from `member`. While `is_forging` is set, they have wrong bytes and the right checksum.
+async fn forging_peer(member: String, is_forging: Arc<AtomicBool>) -> Mock {
     let forge = move |asked: Asked| {
         let is_forging = is_forging.load(Ordering::SeqCst);
         let answer = forward(member.clone(), asked);
@@ -150,7 +146,29 @@ async fn a_forged_copy_fails_one_pull_and_is_replaced() {
             reply(head.status.as_u16(), &[], bytes)
         }
     };
-    let forger = Mock::start(forge).await.unwrap();
+    Mock::start(forge).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_forged_copy_that_is_only_read_in_ranges_is_replaced() {
+    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let forger = forging_peer(cluster.nodes[0].http.clone(), Arc::new(AtomicBool::new(true))).await;
+    let stateless = node_among(&cluster.addresses(), std::slice::from_ref(&forger.address)).await;
+    let node = &stateless.nodes[0];
+    let blob = push(&cluster.client(), 1, 24 * MIB).await;
+    let is_pull_right = async || blob.ends_with(&digest_of(&pull_in_ranges(node, &blob, 24 * MIB, 8 * MIB).await));
+
+    // The forger owns about half of the blocks.
+    assert!(!is_pull_right().await, "no block has come from the forger");
+    node.wait_metric("flotilla_stateless_digest_mismatches_total", |count| count == 1.0).await;
+    assert!(is_pull_right().await, "the wrong copy has stayed");
+}
+
+#[tokio::test]
+async fn a_forged_copy_fails_one_pull_and_is_replaced() {
+    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let forges = Arc::new(AtomicBool::new(false));
+    let forger = forging_peer(cluster.nodes[0].http.clone(), forges.clone()).await;
     let with_small_cache = |config: &mut Value| {
         config["stateless"]["peers"] = json!([forger.address]);
         config["blobcache"] = json!({"disk": "16MiB"});

@@ -51,6 +51,33 @@ async fn wrong_bytes_of_an_upstream_do_not_reach_another_repository() {
 }
 
 #[tokio::test]
+async fn wrong_bytes_of_an_upstream_are_not_served_after_a_restart_of_the_member() {
+    let layer = Bytes::from(vec![1; 3 * MIB as usize]);
+    let wrong = Bytes::from(vec![7; 3 * MIB as usize]);
+    let (content, sent) = tokio::sync::watch::channel(wrong.clone());
+    let upstream = Mock::start(move |_| std::future::ready(reply(200, &[], sent.borrow().clone()))).await.unwrap();
+    let line = Relay::start(&upstream.address).await.unwrap();
+    let mut cluster = Cluster::builder().nodes(1).sections(&caching(&line.listen)).start().await.unwrap();
+    let stateless = Stateless::start(&cluster.addresses(), 1).await.unwrap();
+    let node = &stateless.nodes[0];
+    let path = cached(&format!("/v2/team/app/blobs/{}", digest_of(&layer)));
+
+    // The download never ends, so nobody learns that its bytes are wrong.
+    line.hold_after(2 * MIB);
+    let part = get(node, &path, &[("range", "bytes=0-999")]).await.expect(206).unwrap();
+    assert_eq!(part.body, wrong.slice(..1_000));
+    wait_for_cached_blocks(&node.data, 1).await;
+
+    content.send_replace(layer.clone());
+    cluster.restart(0).await.unwrap();
+    line.set(Line::FAST);
+    wait_for("the right blob in the cache", PATIENCE, || async { cluster.client().get(&path).await.ok() }).await;
+    wait_for("the member's return", PATIENCE, || async { node.client().get("/v2/").await.ok() }).await;
+
+    assert!(pull_in_ranges(node, &path, 3 * MIB, MIB).await == layer, "the node has sent wrong bytes");
+}
+
+#[tokio::test]
 async fn a_node_never_completes_a_wrong_layer_that_the_member_has_broken_off() {
     // The rest of a broken response is a range far ahead of the next download, which the member passes on unverified.
     let upstream = Cluster::builder().nodes(1).start().await.unwrap();

@@ -1,6 +1,9 @@
 //! Blobs of upstreams.
 
-use super::{Error, Image, Proxy, downloads::Phase};
+use super::{
+    Error, Image, Proxy,
+    downloads::{Incoming, Phase},
+};
 use crate::{
     auth::{Grant, Pull},
     blobstore::{self, ByteStream, fs::spool::Spool},
@@ -15,6 +18,7 @@ use std::{
     sync::{Arc, Weak},
 };
 use tokio::sync::watch;
+use uuid::Uuid;
 
 /// Number of attempts to find a blob that was just stored.
 const LOOKS: u32 = 3;
@@ -35,6 +39,7 @@ pub struct Arriving {
     grant: Grant<Pull>,
     pub(super) digest: Digest,
     size: u64,
+    attempt: Uuid,
     pub(super) spool: Weak<Spool>,
     phase: watch::Receiver<Phase>,
     is_likely_to_stay: bool,
@@ -115,7 +120,8 @@ impl Proxy {
             let mut phase = self.download(image, digest);
             let asked = phase.wait_for(|phase| !matches!(phase, Phase::Asked)).await.map(|phase| phase.clone());
             match asked {
-                Ok(Phase::Arriving(size, spool) | Phase::NotStored(size, spool, _)) => {
+                Ok(Phase::Arriving(incoming) | Phase::NotStored(incoming, _)) => {
+                    let Incoming { size, spool, attempt } = incoming;
                     let (proxy, grant, spool) = (self.clone(), grant.clone(), Arc::downgrade(&spool));
                     return Ok(Blob::Arriving(Arriving {
                         proxy,
@@ -123,6 +129,7 @@ impl Proxy {
                         grant,
                         digest,
                         size,
+                        attempt,
                         spool,
                         phase,
                         is_likely_to_stay: can_store && !self.0.downloads.has_just_ended(&key),
@@ -148,6 +155,11 @@ impl Arriving {
         self.size
     }
 
+    /// Id of the request to the upstream that supplies the bytes. If they are stored, their segment list has the same id.
+    pub(crate) fn attempt(&self) -> Uuid {
+        self.attempt
+    }
+
     /// False if the registry will probably not store the blob. Its bytes can then only be read through this value.
     pub(crate) fn is_likely_to_stay(&self) -> bool {
         self.is_likely_to_stay
@@ -169,7 +181,7 @@ impl Arriving {
         let ended =
             phase.wait_for(|phase| matches!(phase, Phase::Stored | Phase::NotStored(..) | Phase::Failed(_))).await;
         match ended.map(|phase| phase.clone()) {
-            Ok(Phase::NotStored(_, _, error) | Phase::Failed(error)) => Err(error),
+            Ok(Phase::NotStored(_, error) | Phase::Failed(error)) => Err(error),
             Ok(_) => Ok(()),
             Err(_) => Err(registry::Error::Internal("the download has ended early".to_owned()).into()),
         }

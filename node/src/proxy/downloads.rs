@@ -3,8 +3,12 @@
 //!
 //! A layer that was pushed, or came from another upstream, is fetched again: an upstream's claim to have a layer must
 //! not grant access to it.
+//!
+//! Stateless nodes cache the bytes of a download before they are verified, so each request to an upstream has an id, its
+//! *attempt*, which names these copies. Members that follow another member's download use its attempt. The attempt is also the id
+//! of the upload session, so the record of a stored blob tells every member which copies have turned out right.
 
-use super::{Error, Image, Kind, Proxy};
+use super::{Error, Image, Kind, Proxy, nodes::ArrivingAtNode};
 use crate::{
     blobstore::fs::spool::{Spool, Writer},
     metadata::state::keys::Table,
@@ -26,6 +30,7 @@ use std::{
 };
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
 use tracing::{debug, warn};
+use uuid::Uuid;
 
 /// Maximum number of running downloads. Clients that need another one wait.
 const RUNNING_MAX: usize = 256;
@@ -42,15 +47,24 @@ const ENDED_MEMORY: Duration = Duration::from_secs(60);
 pub(super) enum Phase {
     /// The head of the response has not arrived.
     Asked,
-    /// The blob has this size. The bytes that have arrived are in the file.
-    Arriving(u64, Arc<Spool>),
+    /// The bytes that have arrived are in the file.
+    Arriving(Incoming),
     /// The registry has the blob.
     Stored,
     /// All bytes have arrived in the file and are verified, but the registry could not store them. A client that has not seen
     /// `Arriving`, because a small blob passes it within a moment, still gets them.
-    NotStored(u64, Arc<Spool>, Error),
+    NotStored(Incoming, Error),
     /// The download has failed.
     Failed(Error),
+}
+
+/// The bytes of a download.
+#[derive(Clone)]
+pub(super) struct Incoming {
+    /// Size of the whole blob.
+    pub(super) size: u64,
+    pub(super) spool: Arc<Spool>,
+    pub(super) attempt: Uuid,
 }
 
 type Key = (RepositoryName, Digest);
@@ -60,13 +74,11 @@ type Running = HashMap<Key, watch::Receiver<Phase>>;
 pub(super) struct Downloads {
     running: Mutex<Running>,
     ended: Cache<Key, Instant>,
-    /// The blobs for which an upstream has sent wrong bytes.
-    spoiled: Cache<Key, ()>,
 }
 
 impl Default for Downloads {
     fn default() -> Self {
-        Self { running: Mutex::default(), ended: Cache::new(ENDED_MAX), spoiled: Cache::new(ENDED_MAX) }
+        Self { running: Mutex::default(), ended: Cache::new(ENDED_MAX) }
     }
 }
 
@@ -82,11 +94,6 @@ impl Downloads {
 }
 
 impl Proxy {
-    /// True if this node has seen wrong bytes for a blob. Stateless nodes may still have some of them.
-    pub(crate) fn has_passed_on_wrong_bytes(&self, repository: &RepositoryName, digest: Digest) -> bool {
-        self.0.downloads.spoiled.get(&(repository.clone(), digest)).is_some()
-    }
-
     /// Joins the running download of a blob, or starts one.
     pub(super) fn download(&self, image: &Image, digest: Digest) -> watch::Receiver<Phase> {
         let key = (image.repository().clone(), digest);
@@ -108,11 +115,8 @@ impl Proxy {
                 Ok(()) => Phase::Stored,
                 Err(error) => {
                     debug!("the download of blob {digest} of {} failed: {error}", image.repository());
-                    if let Error::Wrong(_) = error {
-                        proxy.0.downloads.spoiled.insert(entry.key.clone(), ());
-                    }
                     match sender.borrow().clone() {
-                        Phase::Arriving(size, spool) if download.is_complete => Phase::NotStored(size, spool, error),
+                        Phase::Arriving(incoming) if download.is_complete => Phase::NotStored(incoming, error),
                         _ => Phase::Failed(error),
                     }
                 }
@@ -124,7 +128,7 @@ impl Proxy {
             _ = tokio::time::timeout(LINGER, sender.closed()).await;
 
             // Slow clients must not keep the file.
-            if let Phase::NotStored(_, _, error) = end {
+            if let Phase::NotStored(_, error) = end {
                 sender.send_replace(Phase::Failed(error));
             }
         });
@@ -174,9 +178,9 @@ impl Download<'_> {
         let upstream = self.proxy.upstream(self.image);
         for node in self.proxy.earlier(&self.digest).await {
             let Some(found) = self.proxy.blob_of(node, self.image, &self.digest, self.end()).await else { continue };
-            let Some((size, content)) = found? else { return Ok(()) };
+            let Some(ArrivingAtNode { size, attempt, content }) = found? else { return Ok(()) };
             let mut source = content.map_err(|_| upstream.away(false, Duration::ZERO)).boxed();
-            match self.receive(size, &mut source).await {
+            match self.receive(size, attempt, &mut source).await {
                 Ok(()) => {
                     // It ends when the other node has stored the blob. Even if this fails, all bytes are here.
                     while let Some(Ok(_)) = source.next().await {}
@@ -212,8 +216,9 @@ impl Download<'_> {
             Ok::<_, Error>(bytes.map(|bytes| (bytes, blob)))
         })
         .boxed();
-        let upload = self.upload(size).await?;
-        let received = self.receive(size, &mut source).await;
+        let attempt = Uuid::new_v4();
+        let upload = self.upload(size, attempt).await?;
+        let received = self.receive(size, attempt, &mut source).await;
         // Without its writer, the file ends here: an incomplete upload fails.
         self.begun = None;
         received?;
@@ -256,8 +261,9 @@ impl Download<'_> {
         self.begun.as_ref().map_or(0, |begun| begun.writer.end())
     }
 
-    /// The part that has arrived. If this is the first one, creates the file for it, and tells the readers.
-    async fn begin(&mut self, size: u64) -> Result<&mut Begun, Error> {
+    /// The part that has arrived. If this is the first one, creates the file for it. Tells new readers that the next bytes come
+    /// from `attempt`.
+    async fn begin(&mut self, size: u64, attempt: Uuid) -> Result<&mut Begun, Error> {
         let upstream = self.proxy.upstream(self.image);
         // The head of the response would be all of it.
         if size == 0 && Hasher::new(self.digest.algorithm()).finish() != self.digest {
@@ -265,20 +271,23 @@ impl Download<'_> {
         }
         if self.begun.is_none() {
             let writer = self.proxy.0.spools.open(size).await?;
-            self.phase.send_replace(Phase::Arriving(size, writer.spool().clone()));
             // An empty blob was verified above.
             let verified_crc = Arc::new(if size == 0 { OnceLock::from(0) } else { OnceLock::new() });
             self.begun =
                 Some(Begun { size, hasher: Hasher::new(self.digest.algorithm()), crc: 0, verified_crc, writer });
         }
-        self.begun.as_mut().filter(|begun| begun.size == size).ok_or_else(|| Error::Wrong(upstream.name.clone()))
+
+        let begun = self.begun.as_mut().filter(|begun| begun.size == size);
+        let begun = begun.ok_or_else(|| Error::Wrong(upstream.name.clone()))?;
+        self.phase.send_replace(Phase::Arriving(Incoming { size, spool: begun.writer.spool().clone(), attempt }));
+        Ok(begun)
     }
 
     /// Receives the rest of the blob. Readers get the last bytes only after the digest was checked.
-    async fn receive(&mut self, size: u64, source: &mut Source<'_>) -> Result<(), Error> {
+    async fn receive(&mut self, size: u64, attempt: Uuid, source: &mut Source<'_>) -> Result<(), Error> {
         let (phase, digest, upstream) = (self.phase, self.digest, self.proxy.upstream(self.image));
         let draining = self.proxy.0.parts.lifecycle.draining().clone();
-        let begun = self.begin(size).await?;
+        let begun = self.begin(size, attempt).await?;
         while begun.writer.end() < size {
             // The list of downloads has one receiver.
             if draining.is_cancelled() && phase.receiver_count() <= 1 {
@@ -302,8 +311,12 @@ impl Download<'_> {
     }
 
     /// Starts to store the blob, from its first byte on. `None` if the file does not have this byte any more.
-    async fn upload(&mut self, size: u64) -> Result<Option<JoinHandle<Result<Committed, registry::Error>>>, Error> {
-        let begun = self.begin(size).await?;
+    async fn upload(
+        &mut self,
+        size: u64,
+        attempt: Uuid,
+    ) -> Result<Option<JoinHandle<Result<Committed, registry::Error>>>, Error> {
+        let begun = self.begin(size, attempt).await?;
         let spool = begun.writer.spool().clone();
         let Some(keeper) = begun.writer.keep() else { return Ok(None) };
         let body = stream::try_unfold((0, spool, keeper), move |(at, spool, keeper)| async move {
@@ -319,7 +332,7 @@ impl Download<'_> {
         });
         let body = end_only_if_verified(body.boxed(), begun.verified_crc.clone());
         let (registry, grant, digest) = (self.proxy.0.parts.registry.clone(), self.image.grant.clone(), self.digest);
-        let upload = async move { registry.cache_verified_blob(&grant, digest, body).await };
+        let upload = async move { registry.cache_verified_blob(&grant, attempt, digest, body).await };
         Ok(Some(self.proxy.0.parts.lifecycle.spawn(upload)))
     }
 }

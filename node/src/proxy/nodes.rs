@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, he
 use std::{future::ready, io, sync::Arc, time::Duration};
 use tokio::time::timeout;
 use tracing::debug;
+use uuid::Uuid;
 
 /// Longest wait for the head of a response, and for the rest of a manifest.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
@@ -19,6 +20,17 @@ const ANSWER_MAX: Duration = Duration::from_secs(20);
 const STALL_MAX: Duration = Duration::from_secs(60);
 /// Header with the size of the whole blob.
 const SIZE: HeaderName = HeaderName::from_static("flotilla-size");
+/// Header with the attempt of the download that supplies the blob.
+const ATTEMPT: HeaderName = HeaderName::from_static("flotilla-attempt");
+
+/// A blob that another node is downloading.
+pub(super) struct ArrivingAtNode {
+    /// Size of the whole blob.
+    pub(super) size: u64,
+    pub(super) attempt: Uuid,
+    /// The requested bytes. They end when the blob is stored.
+    pub(super) content: Content,
+}
 
 /// The nodes of the cluster.
 #[async_trait]
@@ -93,15 +105,15 @@ impl Proxy {
         Some(Ok((media_type, timeout(ANSWER_MAX, body).await.ok()?.ok()?.into())))
     }
 
-    /// Requests the bytes of a blob from `from` on from another node. Returns the size of the blob and the bytes. They end when the
-    /// blob is stored, and are `None` if it is stored already. `None` if the next node should be asked.
+    /// Requests the bytes of a blob from `from` on from another node. `Ok(None)` if the blob is stored already, and `None` if the
+    /// next node should be asked.
     pub(super) async fn blob_of(
         &self,
         node: u64,
         image: &Image,
         digest: &Digest,
         from: u64,
-    ) -> Option<Result<Option<(u64, Content)>, Error>> {
+    ) -> Option<Result<Option<ArrivingAtNode>, Error>> {
         let response = match self.ask(node, image, BLOBS, digest, from).await? {
             Ok(response) => response,
             Err(error) => return Some(Err(error)),
@@ -110,13 +122,17 @@ impl Proxy {
             return Some(Ok(None));
         }
         let size = response.headers().get(SIZE)?.to_str().ok()?.parse().ok()?;
+        // A node of an earlier release names no attempt.
+        let attempt = response.headers().get(ATTEMPT).and_then(|value| Uuid::try_parse_ascii(value.as_bytes()).ok());
+        let attempt = attempt.unwrap_or_else(Uuid::new_v4);
+
         let content = stream::unfold(response.into_body(), |mut content| async move {
             match timeout(STALL_MAX, content.next()).await {
                 Ok(next) => next.map(|bytes| (bytes, content)),
                 Err(_) => Some((Err(io::ErrorKind::TimedOut.into()), content)),
             }
         });
-        Some(Ok(Some((size, content.boxed()))))
+        Some(Ok(Some(ArrivingAtNode { size, attempt, content: content.boxed() })))
     }
 
     /// True if the last answer that another node has received was "there is none".
@@ -196,12 +212,14 @@ impl Proxy {
             Blob::Arriving(arriving) => arriving,
         };
         let size = arriving.size();
+        let attempt = HeaderValue::from_str(&arriving.attempt().to_string()).expect("a UUID is valid in a header");
         let bytes = arriving.read(from.min(size)..size).map_err(io::Error::other);
         // The response ends when the blob is stored, or fails.
         let stored = async move { arriving.stored().await.map_err(io::Error::other) };
         let end = stream::once(stored).try_filter_map(|()| ready(Ok(None)));
         let mut response = Response::new(bytes.chain(end).boxed());
         response.headers_mut().insert(SIZE, HeaderValue::from(size));
+        response.headers_mut().insert(ATTEMPT, attempt);
         Ok(response)
     }
 }

@@ -30,6 +30,8 @@ pub struct Blob {
     pub size: u64,
     /// Objects that hold its bytes, in order; empty if the blob is not to be read.
     pub(crate) segments: Vec<wire::Segment>,
+    /// Id of the list of these objects. It is that of the upload session which has written them.
+    pub(crate) segment_list: Bytes,
 }
 
 /// Effect of a delete.
@@ -59,7 +61,7 @@ impl Registry {
             self.touch_link(name, digest).await?;
         }
         request.confirm();
-        let blob = Blob { digest, size: blob.size, segments: Vec::new() };
+        let blob = Blob { digest, size: blob.size, segments: Vec::new(), segment_list: blob.segment_list };
         Ok(Served { value: blob, degraded: found.degraded })
     }
 
@@ -85,7 +87,8 @@ impl Registry {
         if blob.suspect {
             return Err(Error::BlobDamaged(digest));
         }
-        Ok(Served { value: Blob { digest, size: blob.size, segments }, degraded: found.degraded })
+        let value = Blob { digest, size: blob.size, segments, segment_list: blob.segment_list };
+        Ok(Served { value, degraded: found.degraded })
     }
 
     /// Reads whole objects from the store, past the cache and without their checksums. The caller must compare a digest.

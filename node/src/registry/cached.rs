@@ -10,6 +10,7 @@ use flotilla_proto::metadata::{
 use flotilla_proto::oci::{Digest, Manifest, Tag};
 use flotilla_proto::wire::metadata as wire;
 use futures_util::{StreamExt as _, stream};
+use uuid::Uuid;
 
 /// Number of times that the cache waits for a commit, each as long as a request may wait.
 const COMMIT_WAITS: u32 = 3;
@@ -22,15 +23,17 @@ impl Registry {
         self.await_commit(&push, digest, stored).await
     }
 
-    /// The same without hashing. The body must end with an error unless its bytes have this digest.
+    /// The same without hashing, in a new upload session with this id. The body must end with an error unless its bytes have this
+    /// digest.
     pub(crate) async fn cache_verified_blob(
         &self,
         grant: &Grant<Cache>,
+        session: Uuid,
         digest: Digest,
         body: Body,
     ) -> Result<Committed, Error> {
         let push: Grant<Push> = grant.to();
-        let stored = self.upload_verified(&push, digest, body).await;
+        let stored = self.upload_verified(&push, session, digest, body).await;
         self.await_commit(&push, digest, stored).await
     }
 

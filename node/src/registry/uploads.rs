@@ -85,14 +85,22 @@ enum SessionState {
 impl Registry {
     /// Opens an upload whose bytes are hashed with `algorithm`.
     pub async fn open_upload(&self, grant: &Grant<Push>, algorithm: Algorithm) -> Result<Upload, Error> {
+        self.begin_session_if_allowed(grant, Uuid::new_v4(), algorithm).await
+    }
+
+    async fn begin_session_if_allowed(
+        &self,
+        grant: &Grant<Push>,
+        id: Uuid,
+        algorithm: Algorithm,
+    ) -> Result<Upload, Error> {
         self.check_write(grant)?;
         let _request = self.begin_push_request(grant.repository().as_str());
         self.check_room(grant).await?;
-        self.begin_session(grant, algorithm).await
+        self.begin_session(grant, id, algorithm).await
     }
 
-    async fn begin_session(&self, grant: &Grant<Push>, algorithm: Algorithm) -> Result<Upload, Error> {
-        let id = Uuid::new_v4();
+    async fn begin_session(&self, grant: &Grant<Push>, id: Uuid, algorithm: Algorithm) -> Result<Upload, Error> {
         self.change(self.open_command(grant, id, algorithm)).await?;
         Ok(Upload { id, offset: 0 })
     }
@@ -109,8 +117,8 @@ impl Registry {
 
     /// Uploads a whole blob in one request.
     pub async fn upload(&self, grant: &Grant<Push>, digest: Digest, chunk: Chunk) -> Result<Committed, Error> {
-        let session = self.open_new_session(grant, digest.algorithm()).await?;
-        let id = session.id;
+        let id = Uuid::new_v4();
+        let session = self.open_new_session(grant, id, digest.algorithm()).await?;
         let result = self.finish_session(grant, session, digest, chunk).await;
         if let Err(Error::DigestMismatch { .. }) = &result
             && let Err(error) = self.cancel_upload(grant, id).await
@@ -120,19 +128,20 @@ impl Registry {
         result
     }
 
-    /// The same without hashing. The body must end with an error unless its bytes have this digest.
+    /// The same without hashing, in a new session `id`. The body must end with an error unless its bytes have this digest.
     pub(super) async fn upload_verified(
         &self,
         grant: &Grant<Push>,
+        id: Uuid,
         digest: Digest,
         body: Body,
     ) -> Result<Committed, Error> {
-        let session = self.open_new_session(grant, digest.algorithm()).await?;
+        let session = self.open_new_session(grant, id, digest.algorithm()).await?;
         self.receive_and_commit(grant, session, digest, body, UploadHasher::Verified(digest)).await
     }
 
-    async fn open_new_session(&self, grant: &Grant<Push>, algorithm: Algorithm) -> Result<Session, Error> {
-        let Upload { id, .. } = self.open_upload(grant, algorithm).await?;
+    async fn open_new_session(&self, grant: &Grant<Push>, id: Uuid, algorithm: Algorithm) -> Result<Session, Error> {
+        self.begin_session_if_allowed(grant, id, algorithm).await?;
         // No barrier is needed: this node has already applied the command that opened the session.
         match self.session_in(&self.0.metadata.view()?, grant, id)? {
             SessionState::Open(session) => Ok(session),
@@ -148,7 +157,7 @@ impl Registry {
         bytes: Bytes,
     ) -> Result<wire::CommitBlob, Error> {
         let grant = Grant::of_operator(name.clone(), None);
-        let Upload { id, .. } = self.begin_session(&grant, digest.algorithm()).await?;
+        let Upload { id, .. } = self.begin_session(&grant, Uuid::new_v4(), digest.algorithm()).await?;
         let session = self.open_session(&grant, id).await?;
         self.0.check_duplicate(digest, &session.record).await?;
         let Received { object, length, sums, .. } =

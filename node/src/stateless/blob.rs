@@ -105,8 +105,15 @@ impl RemoteBlob {
         let is_whole_pull = self.client_request.is_some() && range == (0..self.offer.size);
         let hasher = (is_whole_pull && !self.has_verified_copy()).then(|| Hasher::new(self.offer.digest.algorithm()));
         let source = Source::Cache(Box::new(self.cache_reader(range.clone())));
-        let reader =
-            BlobReader { hasher, blob: self.clone(), rest: range, source, cache_failed_at: None, renewed_at: None };
+        let reader = BlobReader {
+            hasher,
+            blob: self.clone(),
+            rest: range,
+            source,
+            cache_failed_at: None,
+            renewed_at: None,
+            has_changed_copy: false,
+        };
 
         let next = async |mut reader: BlobReader| match reader.rest.is_empty() {
             true => Ok(None),
@@ -140,6 +147,8 @@ struct BlobReader {
     cache_failed_at: Option<u64>,
     /// The offset at which a new ticket was last asked for.
     renewed_at: Option<u64>,
+    /// True if the bytes so far come from copies with different ids.
+    has_changed_copy: bool,
     /// Set if this download verifies the blob.
     hasher: Option<Hasher>,
 }
@@ -184,7 +193,7 @@ impl BlobReader {
         let RemoteBlob { node, offer, .. } = &self.blob;
         if hasher.finish() == offer.digest {
             // The bytes of a member say nothing about the blocks in the cache.
-            if matches!(self.source, Source::Cache(_)) {
+            if matches!(self.source, Source::Cache(_)) && !self.has_changed_copy {
                 node.verifier.note_match(&offer.id);
             }
             return Ok(());
@@ -207,8 +216,8 @@ impl BlobReader {
         Ok(Source::Cache(Box::new(self.blob.cache_reader(self.rest.clone()))))
     }
 
-    /// The ticket may have ended. With a new one, the peers go on sharing the blob; otherwise each node of a rollout would get
-    /// all the rest from the members.
+    /// The ticket may have ended, or another attempt may be downloading the blob from its upstream. With a new offer, the peers
+    /// go on sharing the blob; otherwise each node of a rollout would get all the rest from the members.
     async fn source_after_failed_fetch(&mut self) -> Option<Source> {
         let is_second_failure = self.renewed_at.replace(self.rest.start) == Some(self.rest.start);
         if is_second_failure {
@@ -219,7 +228,8 @@ impl BlobReader {
         // The request for the rest would fail in the same way.
         let answer = self.blob.node.relay(request).await.ok().filter(|answer| answer.status.is_success())?;
         match answer.body {
-            RelayedBody::Blob(renewed) if renewed.offer.id == self.blob.offer.id => {
+            RelayedBody::Blob(renewed) if renewed.offer.size == self.blob.offer.size => {
+                self.has_changed_copy |= renewed.offer.id != self.blob.offer.id;
                 self.blob = renewed;
                 Some(Source::Cache(Box::new(self.blob.cache_reader(self.rest.clone()))))
             }

@@ -160,22 +160,23 @@ impl Offer {
     }
 }
 
-/// The repositories for which the same copy of a blob may be used.
+/// The pulls for which the same copy of a blob may be used.
 #[derive(Clone, Copy)]
-pub(crate) enum Sharing {
+pub(crate) enum Sharing<'a> {
     /// The registry has verified the blob.
     AllRepositories,
     /// For the pull-through cache, whose blocks are shared before their digest is verified. An upstream can send any bytes
-    /// for a digest, so they must not reach the clients of another repository.
-    OneRepository,
+    /// for a digest, so they must not reach the clients of another repository, or be mixed with those of another attempt to
+    /// download the blob. This has the id of the attempt.
+    OneDownload(&'a [u8]),
 }
 
-impl Sharing {
+impl Sharing<'_> {
     /// All versions should compute the same, or their nodes keep two copies.
     pub(crate) fn id(self, repository: &RepositoryName, digest: Digest, size: u64) -> String {
         let scope = match self {
-            Self::AllRepositories => "",
-            Self::OneRepository => repository.as_str(),
+            Self::AllRepositories => String::new(),
+            Self::OneDownload(attempt) => format!("{repository}:{}", hex::encode(attempt)),
         };
         hex::encode(&Sha256::digest(format!("{scope}@{digest}/{size}"))[..16])
     }

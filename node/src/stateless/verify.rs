@@ -4,9 +4,7 @@
 //! every pull. After a mismatch, the node drops its copy and fetches the blob without peers, so that only one pull fails.
 //!
 //! Nodes share a layer while the pull-through cache is still fetching it. Its bytes are unverified until the download
-//! ends, so nodes keep a separate copy for each cached repository, and wrong bytes never reach the clients of another
-//! repository. Members that have seen wrong bytes stop using the nodes' copies of that layer until they restart. After
-//! that, one more pull can fail on each node, and until it does, ranges of the layer can be wrong.
+//! ends, so each attempt to download it has its own copy (`protocol::Sharing`). No member offers the copy of a failed attempt again.
 
 use quick_cache::sync::Cache;
 use std::time::Duration;

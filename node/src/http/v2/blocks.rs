@@ -11,7 +11,7 @@ use crate::{
     blobstore::ByteStream,
     checksums,
     http::{Client, Front, admission, body::Body, error::Error, headers, range::Wanted, v2::endpoint::PathError},
-    proxy::{self, Proxy},
+    proxy,
     registry::{self, Blob},
     stateless::{
         BlockName, checksum,
@@ -41,8 +41,7 @@ pub(super) async fn offer(
 
     match (Wants::of(&request.head.headers)?, source) {
         (Wants::Offer, _) if is_worth_sharing(source, wanted) => {
-            let sharing = sharing_of(request.cached().map(|(proxy, _)| proxy), grant, digest, source)?;
-            let offer = describe(grant, digest, source, sharing, new_ticket().await?);
+            let offer = describe(grant, digest, source, request.cached().is_some(), new_ticket().await?);
             Some(in_place_of_blob(OFFER, offer.to_json()))
         }
         (Wants::Layout, Source::Store(_, blob)) => layouts::layout(grant, blob, &new_ticket().await?),
@@ -62,21 +61,19 @@ fn is_worth_sharing(source: &Source, wanted: &Wanted) -> bool {
     follows_download && arriving.is_likely_to_stay()
 }
 
-/// `cache` is set if the repository belongs to an upstream. `None` if the blob must not be shared now.
-fn sharing_of(cache: Option<&Proxy>, grant: &Grant<Pull>, digest: Digest, source: &Source) -> Option<Sharing> {
-    match cache.map(|cache| cache.has_passed_on_wrong_bytes(grant.repository(), digest)) {
-        None => Some(Sharing::AllRepositories),
-        Some(false) => Some(Sharing::OneRepository),
-        // The repository's own copies are spoiled. Once the blob is verified, it can use those of all others.
-        Some(true) => matches!(source, Source::Store(..)).then_some(Sharing::AllRepositories),
-    }
-}
-
-fn describe(grant: &Grant<Pull>, digest: Digest, source: &Source, sharing: Sharing, ticket: String) -> Offer {
+/// `is_cached` is true if the repository belongs to an upstream.
+fn describe(grant: &Grant<Pull>, digest: Digest, source: &Source, is_cached: bool, ticket: String) -> Offer {
     let repository = grant.repository().clone();
     let size = source.size();
+    let id = match source {
+        Source::Upstream(arriving) => Sharing::OneDownload(arriving.attempt().as_bytes()).id(&repository, digest, size),
+        // The nodes keep using the blocks of the attempt that has stored the blob, and of no other.
+        Source::Store(_, blob) if is_cached => Sharing::OneDownload(&blob.segment_list).id(&repository, digest, size),
+        Source::Store(..) | Source::Remote(_) => Sharing::AllRepositories.id(&repository, digest, size),
+    };
+
     let is_arriving = matches!(source, Source::Upstream(_));
-    Offer { id: sharing.id(&repository, digest, size), repository, digest, size, ticket, is_arriving }
+    Offer { id, repository, digest, size, ticket, is_arriving }
 }
 
 /// A response with an offer or a layout, which has the header `marker`.
@@ -121,15 +118,11 @@ pub(in crate::http) async fn answer(
         Part::Offer => None,
         Part::Block(block) => Some(block),
     };
-    let Some((source, sharing)) = find_blob(front, &grant, target.digest).await? else { return Ok(gone()) };
-
-    // Another member may have made this offer, after it has seen wrong bytes. A stored blob is verified, so that is safe here, too.
-    let shared_id = Sharing::AllRepositories.id(&target.repository, target.digest, source.size());
-    let asks_for_shared_copy = matches!(source, Source::Store(..)) && block.is_some_and(|it| it.blob_id == shared_id);
-    let sharing = if asks_for_shared_copy { Sharing::AllRepositories } else { sharing };
+    let Some(source) = find_blob(front, &grant, target.digest).await? else { return Ok(gone()) };
+    let is_cached = front.proxy().is_some_and(|proxy| proxy.image_cached_as(grant.repository()).is_some());
 
     // The same ticket again, or its holder could renew it for ever.
-    let offer = describe(&grant, target.digest, &source, sharing, ticket.to_owned());
+    let offer = describe(&grant, target.digest, &source, is_cached, ticket.to_owned());
     match block {
         Some(block) => send_block(front, head, &offer, source, block).await,
         None => Ok(in_place_of_blob(OFFER, offer.to_json())),
@@ -137,7 +130,7 @@ pub(in crate::http) async fn answer(
 }
 
 /// The blob of a ticket; `None` if the repository no longer has it.
-async fn find_blob(front: &Front, grant: &Grant<Pull>, digest: Digest) -> Result<Option<(Source, Sharing)>, Error> {
+async fn find_blob(front: &Front, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Source>, Error> {
     let stored = |blob: Blob| Source::Store(front.registry().clone(), blob);
 
     if let Some(proxy) = front.proxy()
@@ -148,11 +141,11 @@ async fn find_blob(front: &Front, grant: &Grant<Pull>, digest: Digest) -> Result
             proxy::Blob::Stored(blob) => stored(blob.value),
             proxy::Blob::Arriving(arriving) => Source::Upstream(arriving),
         });
-        return Ok(source.and_then(|source| sharing_of(Some(proxy), grant, digest, &source).map(|it| (source, it))));
+        return Ok(source);
     }
 
     match front.registry().blob(grant, digest).await {
-        Ok(blob) => Ok(Some((stored(blob.value), Sharing::AllRepositories))),
+        Ok(blob) => Ok(Some(stored(blob.value))),
         Err(registry::Error::BlobUnknown(_)) => Ok(None),
         Err(error) => Err(error.into()),
     }

@@ -202,7 +202,8 @@ impl TrustService {
             let stored = view.blob_anywhere(&digest)?.ok_or(Error::BlobUnknown(digest))?;
             let segments = view.segments(&stored.segment_list, stored.segments)?;
             drop(view);
-            let json = self.registry.read_start(Blob { digest, size: stored.size, segments }, stored.size).await?;
+            let blob = Blob { digest, size: stored.size, segments, segment_list: stored.segment_list };
+            let json = self.registry.read_start(blob, stored.size).await?;
             let parsed = spawn_blocking(move || serde_json::from_slice(&json).ok()).await;
             parsed.ok().flatten().ok_or(Error::BlobDamaged(digest))
         };

@@ -155,7 +155,8 @@ impl Hot {
 
     /// The same for a blob that [`Reader::of_remote`] reads.
     pub(crate) fn has_remote(&self, blob_id: &str, size: u64) -> bool {
-        remote_ids(blob_id, size).all(|id| self.index.lock().contains_key(&id))
+        // From the end, because that is where a running pull still lacks blocks.
+        remote_ids(blob_id, size).rev().all(|id| self.index.lock().contains_key(&id))
     }
 
     /// True if a small object of this length would not be evicted at once.
@@ -219,7 +220,7 @@ fn ids(segment: &wire::Segment) -> impl Iterator<Item = Id> {
     block_numbers(segment.length).map(|number| Id::of(segment, number))
 }
 
-fn remote_ids(blob_id: &str, size: u64) -> impl Iterator<Item = Id> {
+fn remote_ids(blob_id: &str, size: u64) -> impl DoubleEndedIterator<Item = Id> {
     block_numbers(size).map(move |number| Id::of_checked(blob_id, number))
 }
 

@@ -3,10 +3,11 @@
 
 use super::{
     Hot,
-    block::{Block, Content, Failure},
+    block::{Block, Content, Failure, Id},
     fetch::{Fetch, Room},
     file::OpenFile,
     folder::Need,
+    remote_ids,
     source::{RemoteBlocks, Source},
 };
 use crate::{
@@ -22,7 +23,7 @@ use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
-use tokio::time::timeout;
+use tokio::{task::yield_now, time::timeout};
 
 /// Number of parts in a window at first, and at most.
 const PARTS_MIN: u64 = 3;
@@ -220,6 +221,43 @@ impl Reader {
             self.window.push_back(Wanted { block, rest, has_begun: false, file: None });
         }
         Some(())
+    }
+}
+
+impl Hot {
+    /// Passes all bytes of a blob that [`Reader::of_remote`] has read to `consume`. It fetches nothing, and does not count as a
+    /// use of the blocks. False if the cache lacks a block, or has dropped one in the meantime.
+    pub(crate) async fn scan_remote(&self, blob_id: &str, size: u64, mut consume: impl FnMut(&[u8])) -> bool {
+        // While a block is held, no fetch replaces it.
+        let find = |id: Id| self.index.lock().get(&id).and_then(Weak::upgrade);
+        let Some(blocks) = remote_ids(blob_id, size).map(find).collect::<Option<Vec<_>>>() else { return false };
+
+        for block in &blocks {
+            if block.wait().await.is_err() {
+                return false;
+            }
+
+            let mut wanted = Wanted { block: block.clone(), rest: 0..block.length, has_begun: true, file: None };
+            while !wanted.rest.is_empty() {
+                match wanted.read(&self.pieces).await {
+                    Ok(bytes) => {
+                        wanted.rest.start += bytes.len() as u64;
+                        consume(&bytes);
+                    }
+                    Err(error) => {
+                        self.folder.report_failed_read(&error);
+                        if block.is_listed() {
+                            self.evict_remote(blob_id, size);
+                        }
+                        return false;
+                    }
+                }
+            }
+
+            // A read from the page cache never waits.
+            yield_now().await;
+        }
+        blocks.iter().all(|block| block.is_listed())
     }
 }
 

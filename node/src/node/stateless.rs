@@ -39,7 +39,7 @@ pub(super) async fn run(config: &Config, stateless: &config::Stateless, lifecycl
     }
     let hot = Hot::open(config.blob_cache, directory, blobcache::Metrics::register(&mut metrics), &lifecycle)?;
     let scheme = if config.http.tls.is_some() { "https" } else { "http" };
-    let node = StatelessNode::open(stateless, scheme, hot, &mut metrics).await?;
+    let node = StatelessNode::open(stateless, scheme, hot, &lifecycle, &mut metrics).await?;
 
     let tls = config.http.tls.clone().map(|tls| open_tls(tls, &lifecycle, &mut metrics)).transpose()?;
     let access_log = http::AccessLog::open(config.log.access_log).context("log.accesslog")?;

@@ -5,6 +5,7 @@ use super::{
     fetch::BlockFetcher,
     members::{AnswerBody, MemberRequest},
     protocol::{BlocksTarget, OFFER, Offer, Part, STATELESS, Wants, ticket_header},
+    verify::RunningCheck,
 };
 use crate::{
     blobcache,
@@ -17,7 +18,7 @@ use http::{HeaderMap, HeaderValue, header};
 use quick_cache::sync::Cache;
 use std::{ops::Range, pin::Pin, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
-use tracing::{debug, warn};
+use tracing::debug;
 
 /// Time for which a ticket is accepted from peers after a member has confirmed it.
 const CONFIRMATION_LIFE: Duration = Duration::from_secs(30);
@@ -104,9 +105,11 @@ impl RemoteBlob {
     pub(crate) async fn read(&self, range: Range<u64>) -> Result<ByteStream, blobstore::Error> {
         let is_whole_pull = self.client_request.is_some() && range == (0..self.offer.size);
         let hasher = (is_whole_pull && !self.has_verified_copy()).then(|| Hasher::new(self.offer.digest.algorithm()));
+        let check = if hasher.is_some() { self.node.begin_check(&self.offer.id) } else { None };
         let source = Source::Cache(Box::new(self.cache_reader(range.clone())));
         let reader = BlobReader {
             hasher,
+            check,
             blob: self.clone(),
             rest: range,
             source,
@@ -151,6 +154,16 @@ struct BlobReader {
     has_changed_copy: bool,
     /// Set if this download verifies the blob.
     hasher: Option<Hasher>,
+    /// Set if other readers leave the verification to this one.
+    check: Option<RunningCheck>,
+}
+
+impl Drop for BlobReader {
+    /// This read may have fetched the last missing block, or have ended before its hash was complete.
+    fn drop(&mut self) {
+        drop(self.check.take());
+        self.blob.node.check_if_complete(&self.blob.offer);
+    }
 }
 
 enum Source {
@@ -199,11 +212,8 @@ impl BlobReader {
             return Ok(());
         }
 
-        node.verifier.note_mismatch(&offer.id);
-        node.hot.evict_remote(&offer.id, offer.size);
-        node.metrics.digest_mismatches.inc();
+        node.drop_wrong_copy(offer);
         let context = format!("the copy of blob {} does not match its digest", offer.digest);
-        warn!("{context}: it is dropped, and the next pull fetches it without peers");
         Err(blobstore::Error::Unavailable { context, source: None })
     }
 

@@ -49,7 +49,7 @@ impl NodeReport {
         } else if self.failed_peers > self.peers / 2 {
             format!("passes over {} of {}", self.failed_peers, count(self.peers, "peer"))
         } else if self.digest_mismatches > 0 {
-            format!("has broken off {} because of a wrong copy", count(self.digest_mismatches, "download"))
+            format!("has discarded {} with a wrong digest", count(self.digest_mismatches, "cached blob"))
         } else {
             return None;
         };

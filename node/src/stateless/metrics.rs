@@ -50,7 +50,7 @@ impl Metrics {
                     progress";
         registry.register("flotilla_stateless_hedged_requests", help, hedges.clone());
         let digest_mismatches = Counter::default();
-        let help = "Downloads aborted because the cached blob did not match its digest";
+        let help = "Cached blobs that were discarded because they did not match their digest";
         registry.register("flotilla_stateless_digest_mismatches", help, digest_mismatches.clone());
 
         Self { fetched_bytes, failures, sent_to_clients, sent_to_peers, hedges, digest_mismatches }

@@ -37,7 +37,7 @@ pub(crate) use members::{MemberRequest, RequestContent};
 pub(crate) use relay::{Relayed, RelayedBody};
 pub(crate) use tree::BlockName;
 
-use crate::{blobcache::Hot, config, telemetry::Throttle};
+use crate::{blobcache::Hot, config, lifecycle::Lifecycle, telemetry::Throttle};
 use anyhow::Context as _;
 use avoidance::Avoidance;
 use congestion::Congestion;
@@ -96,6 +96,7 @@ pub(crate) struct StatelessNode {
     verifier: Verifier,
     metrics: Metrics,
     failure_warnings: Throttle,
+    lifecycle: Lifecycle,
 }
 
 impl StatelessNode {
@@ -104,6 +105,7 @@ impl StatelessNode {
         config: &config::Stateless,
         peer_scheme: &'static str,
         hot: Arc<Hot>,
+        lifecycle: &Lifecycle,
         registry: &mut Registry,
     ) -> anyhow::Result<Arc<Self>> {
         let client = client_of(config).context("stateless.ca")?;
@@ -125,6 +127,7 @@ impl StatelessNode {
             verifier: Verifier::default(),
             metrics,
             failure_warnings: Throttle::default(),
+            lifecycle: lifecycle.clone(),
         }))
     }
 

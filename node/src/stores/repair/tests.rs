@@ -16,7 +16,7 @@ use crate::{
     },
 };
 use flotilla_proto::{
-    metadata::KEPT_COPIES_LEVEL,
+    metadata::{CRC_LEVEL, KEPT_COPIES_LEVEL},
     oci::{Algorithm, Digest},
     wire::metadata::{self as wire, Segment, steer_stores::Step},
 };
@@ -169,6 +169,18 @@ async fn an_object_without_checksums_is_read_back_too() {
 
     target.lose_overwrites(false);
     assert_eq!(replace(&source, &target, &segment, &Rate::new(None)).await.unwrap(), Copied::Done);
+}
+
+/// The blob cache names the blocks of an object without checksums differently, so this drops what it has read before a repair.
+#[tokio::test]
+async fn a_blob_that_is_found_intact_gets_its_missing_checksums() {
+    let world = World::new(CRC_LEVEL - 1).await;
+    world.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: CRC_LEVEL })).unwrap();
+    let crcs = || world.metadata.view().unwrap().segments(&world.blob().segment_list, 1).unwrap()[0].crcs.clone();
+    assert!(crcs().is_empty());
+
+    assert!(!world.heal_or_mark().await.unwrap());
+    assert!(!crcs().is_empty());
 }
 
 #[tokio::test]

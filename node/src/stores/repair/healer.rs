@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     blobstore::{BlobStore, Error, read_objects},
+    checksums::Renewal,
     metadata::{
         MetadataStore,
         query::{Blob, LiveObject},
@@ -76,7 +77,7 @@ impl Healer {
     pub(crate) async fn heal_blob(&self, digest: Digest, blob: &Blob, rate: &Rate) -> anyhow::Result<bool> {
         let segments = self.metadata.view()?.segments(&blob.segment_list, blob.segments)?;
         let Some(secondary) = self.primary.secondary() else {
-            return has_digest(&self.primary, &segments, digest, rate).await;
+            return self.verify_primary(digest, blob, &segments, rate).await;
         };
 
         for segment in &segments {
@@ -84,12 +85,12 @@ impl Healer {
                 return Ok(false);
             }
         }
-        if has_digest(&self.primary, &segments, digest, rate).await? {
+        if self.verify_primary(digest, blob, &segments, rate).await? {
             return Ok(true);
         }
 
         // Only the digest shows the damage, for example in an adopted blob, which has no checksums yet.
-        if !self.unless_given_up(has_digest(&secondary, &segments, digest, rate).await)? {
+        if !self.unless_given_up(has_digest(&secondary, &segments, digest, rate, None).await)? {
             return Ok(false);
         }
         for segment in &segments {
@@ -97,7 +98,7 @@ impl Healer {
                 return Ok(false);
             }
         }
-        has_digest(&self.primary, &segments, digest, rate).await
+        self.verify_primary(digest, blob, &segments, rate).await
     }
 
     /// Repairs a blob that was found damaged in the primary, or else marks it as suspect. Returns true if it was marked.
@@ -141,6 +142,23 @@ impl Healer {
             self.record_losses(losses).await?;
         }
         Ok(())
+    }
+
+    /// True if the bytes of a blob in the primary have its digest. Objects without checksums then get them, which also makes each
+    /// member's blob cache stop using the blocks that it has read while they were damaged.
+    async fn verify_primary(
+        &self,
+        digest: Digest,
+        blob: &Blob,
+        segments: &[Segment],
+        rate: &Rate,
+    ) -> anyhow::Result<bool> {
+        let mut renewal = Renewal::new(&self.metadata.view()?, blob, segments)?;
+        let is_intact = has_digest(&self.primary, segments, digest, rate, Some(&mut renewal)).await?;
+        if is_intact {
+            renewal.store(&*self.metadata).await?;
+        }
+        Ok(is_intact)
     }
 
     /// Turns the failure of a secondary that was given up into "it lacks the object". Otherwise no push could replace a lost blob.
@@ -201,12 +219,13 @@ async fn has_copy(secondary: &dyn BlobStore, segment: &Segment) -> anyhow::Resul
     Ok(false)
 }
 
-/// True if the store has the objects of `segments`, and their bytes have this digest.
+/// True if the store has the objects of `segments`, and their bytes have this digest. `renewal` gets these bytes.
 async fn has_digest(
     store: &Arc<dyn BlobStore>,
     segments: &[Segment],
     digest: Digest,
     rate: &Rate,
+    mut renewal: Option<&mut Renewal>,
 ) -> anyhow::Result<bool> {
     let objects = segments.iter().map(|segment| Ok((key_of(segment)?, segment.length)));
     let objects: Vec<_> = objects.collect::<anyhow::Result<_>>()?;
@@ -216,6 +235,9 @@ async fn has_digest(
         match pieces.try_next().await {
             Ok(Some(piece)) => {
                 hasher.update(&piece);
+                if let Some(renewal) = &mut renewal {
+                    renewal.update(&piece);
+                }
                 rate.pay(piece.len() as u64).await;
             }
             Ok(None) => return Ok(hasher.finish() == digest),

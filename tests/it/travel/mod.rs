@@ -1,6 +1,7 @@
 //! Replication, `copy`, `export` and `import`, with the examples of `docs/replication.md` and `docs/air-gap.md`.
 
 mod archives;
+mod conflicts;
 mod failover;
 mod files;
 mod gate;
@@ -11,6 +12,7 @@ mod hosts;
 mod mirrors;
 mod rules;
 mod services;
+mod shapes;
 mod sites;
 mod standby_access;
 mod takeover;

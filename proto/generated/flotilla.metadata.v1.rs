@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126, 127, 128, 129, 130, 131, 132, 133"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126, 127, 128, 129, 130, 131, 132, 133, 134, 135"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -240,6 +240,10 @@ pub mod command {
         UpdateRobot(super::UpdateRobot),
         #[prost(message, tag = "133")]
         WarnOfExpiry(super::WarnOfExpiry),
+        #[prost(message, tag = "134")]
+        ReferenceForeignLayers(super::ReferenceForeignLayers),
+        #[prost(message, tag = "135")]
+        RecordSyncedTags(super::RecordSyncedTags),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -493,6 +497,29 @@ pub struct PutManifest {
     /// The tags are copies, and were set at this time at their home site. Needs feature level 4.
     #[prost(uint64, optional, tag = "15")]
     pub pushed_wall: ::core::option::Option<u64>,
+    /// Layers that clients can also fetch from their URLs. The repository need not have them. Needs feature level 8.
+    #[prost(bytes = "bytes", repeated, tag = "16")]
+    pub foreign_layers: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// One step of the scan that gives the manifests from before feature level 8 their `foreign_layers`, also those in the trash. Only
+/// applied if `Cluster.foreign_layer_scan` is `from`; it becomes `next`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReferenceForeignLayers {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub from: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub next: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(message, repeated, tag = "3")]
+    pub manifests: ::prost::alloc::vec::Vec<ForeignLayers>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForeignLayers {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub repository_id: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub layers: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// The limits of the policy for a command, as its proposer has looked them up. A command that has this field needs it while
 /// `Keeping.guarded_version` is set. If it is violated, the outcome is `Forbidden`. Needs feature level 4.
@@ -1107,6 +1134,23 @@ pub struct TaskChange {
     #[prost(message, optional, tag = "3")]
     pub task: ::core::option::Option<Task>,
 }
+/// Writes or removes at most 1,000 records. The count is 0 if the rule has no record. Needs feature level 8.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordSyncedTags {
+    #[prost(string, tag = "1")]
+    pub rule: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub changes: ::prost::alloc::vec::Vec<SyncedTagChange>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SyncedTagChange {
+    #[prost(string, tag = "1")]
+    pub tag: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub synced: ::core::option::Option<SyncedTag>,
+}
 /// Sets `Orders.paused`, and raises the counters of the other orders. The count is 0 if the rule has no record.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SteerReplication {
@@ -1648,6 +1692,9 @@ pub struct Cluster {
     /// absent without `backup.store`, and after a switch or a restore until it is found again
     #[prost(message, optional, tag = "27")]
     pub second_store: ::core::option::Option<SecondStore>,
+    /// repository and digest at which `ReferenceForeignLayers` continues; absent at its end
+    #[prost(bytes = "bytes", optional, tag = "28")]
+    pub foreign_layer_scan: ::core::option::Option<::prost::bytes::Bytes>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Adoption {
@@ -1813,6 +1860,9 @@ pub struct Policy {
     pub assignment: ::core::option::Option<Assignment>,
     #[prost(string, tag = "18")]
     pub contact: ::prost::alloc::string::String,
+    /// From feature level 8 on. The retention rules also match images whose tag is named after a digest, like `sha256-<hex>`.
+    #[prost(bool, tag = "19")]
+    pub retention_matches_digest_tags: bool,
 }
 /// The part of a namespace's document that only admins change. It is not in the text.
 ///
@@ -2476,6 +2526,9 @@ pub struct Manifest {
     /// another site has reported the last pull, so it is not reported back
     #[prost(bool, tag = "21")]
     pub pulled_elsewhere: bool,
+    /// those of `blobs` that the repository need not have; from feature level 8 on
+    #[prost(bytes = "bytes", repeated, tag = "22")]
+    pub foreign_layers: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// A manifest without tags is in at most one queue. If it is in none, an index or its subject holds it.
     #[prost(oneof = "manifest::Waits", tags = "10, 11, 12")]
     pub waits: ::core::option::Option<manifest::Waits>,
@@ -2763,6 +2816,18 @@ pub struct TaskSummary {
     /// some of each kind but the waiting ones
     #[prost(message, repeated, tag = "7")]
     pub examples: ::prost::alloc::vec::Vec<TaskChange>,
+}
+/// A tag as a rule with a foreign registry last saw it at both sides, key (rule, 0, repository, 0, tag). It shows which side has
+/// changed since. The digests are equal unless the rule holds the tag.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SyncedTag {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub source_digest: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub target_digest: ::prost::bytes::Bytes,
+    /// push time at the source, if that tells it
+    #[prost(uint64, optional, tag = "3")]
+    pub source_wall: ::core::option::Option<u64>,
 }
 /// Something that a rule must look at, key (rule, 0, repository, 0, item). The item is a tag or a digest. Without it, the repository is
 /// compared; without a repository, the repositories are listed.

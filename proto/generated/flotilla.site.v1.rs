@@ -119,7 +119,7 @@ pub struct Inventory {
     #[prost(bool, tag = "2")]
     pub may_scan: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Item {
     #[prost(string, tag = "1")]
     pub reference: ::prost::alloc::string::String,
@@ -128,7 +128,7 @@ pub struct Item {
     #[prost(message, optional, tag = "3")]
     pub tombstone: ::core::option::Option<super::metadata::Tombstone>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Content {
     #[prost(bytes = "bytes", tag = "1")]
     pub digest: ::prost::bytes::Bytes,
@@ -159,11 +159,23 @@ pub struct Content {
     pub damaged: bool,
     #[prost(message, optional, tag = "12")]
     pub scan: ::core::option::Option<ScanTimes>,
+    #[prost(message, repeated, tag = "15")]
+    pub foreign_layers: ::prost::alloc::vec::Vec<ForeignLayer>,
     /// Only for a tag:
     ///
     /// it was restored, so retention leaves it
     #[prost(bool, tag = "13")]
     pub spared: bool,
+    /// it is named after a digest, but is no attachment
+    #[prost(bool, tag = "14")]
+    pub is_image: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForeignLayer {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub is_stored: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScanTimes {

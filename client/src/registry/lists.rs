@@ -5,15 +5,13 @@ use crate::{
     Error,
     http::{Body, resolve},
 };
-use flotilla_proto::oci::{Digest, RepositoryName, Tag};
+use flotilla_proto::oci::{Digest, RepositoryName, attachment};
 use http::{HeaderMap, Method, StatusCode, header};
 use serde::{Deserialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
 
 /// Maximum number of pages of a list.
 const PAGES_MAX: usize = 10_000;
-/// Maximum number of hex characters of a digest in its fallback tag.
-const FALLBACK_HEX_MAX: usize = 64;
 
 /// A manifest that refers to another one, as the registry describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,11 +121,12 @@ impl Registry {
     }
 
     async fn fallback(&self, repository: &RepositoryName, subject: &Digest) -> Result<Vec<Index>, Error> {
-        let path = format!("/v2/{repository}/manifests/{}", fallback_tag(subject));
+        let path = format!("/v2/{repository}/manifests/{}", attachment::referrers_tag(subject));
         match self.expect(Method::GET, &path, &[(header::ACCEPT, ACCEPT)], Body::empty(), StatusCode::OK).await {
-            // Some tools tag an image with its own digest.
-            Ok(answer) if Digest::of(subject.algorithm(), &answer.body) == *subject => Ok(Vec::new()),
-            Ok(answer) => Ok(vec![Page::of(&answer, &path)?.content]),
+            Ok(answer) => {
+                let index = Page::of(&answer, &path)?.content;
+                Ok(Vec::from_iter(is_referrers_list(subject, &answer.body).then_some(index)))
+            }
             Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(Vec::new()),
             Err(error) => Err(error),
         }
@@ -162,11 +161,9 @@ impl<T: DeserializeOwned> Page<T> {
     }
 }
 
-/// The tag under which clients list the referrers of `subject` in a registry without the referrers API.
-pub fn fallback_tag(subject: &Digest) -> Tag {
-    let hex = subject.hex();
-    let tag = format!("{}-{}", subject.algorithm(), &hex[..hex.len().min(FALLBACK_HEX_MAX)]);
-    tag.parse().expect("letters, digits and a dash are a tag")
+/// True if the manifest that a registry has under the referrers tag of `subject` is a list of referrers, and not an image.
+pub(crate) fn is_referrers_list(subject: &Digest, body: &[u8]) -> bool {
+    attachment::Target { digest: Digest::of(subject.algorithm(), body), body }.lists_referrers_of(subject)
 }
 
 fn listed(pages: Vec<Index>) -> Vec<Referrer> {

@@ -2,7 +2,7 @@
 
 use super::{Document, Error, Feed, Meter, Source, Tagging, Target, signatures::layers};
 use async_trait::async_trait;
-use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag, cosign, platform};
+use flotilla_proto::oci::{Algorithm, Digest, Reference, RepositoryName, Tag, cosign, platform};
 use futures_util::{
     FutureExt as _, StreamExt as _, TryStreamExt as _,
     future::{BoxFuture, try_join_all},
@@ -26,13 +26,16 @@ const REMEMBERED_MAX: usize = 50_000;
 /// Maximum number of warnings that wait for their reader.
 const WARNINGS_MAX: usize = 100;
 
-/// The text of [`Error::Invalid`] for an index of which nothing would be copied.
+/// The text of [`Error::NoPlatform`].
 pub const NO_PLATFORM: &str = "the image has none of the chosen platforms";
 
-/// The same as a type. It does not leave this file.
-#[derive(Debug, thiserror::Error)]
-#[error("{NO_PLATFORM}")]
-struct NoPlatform;
+/// An image that the target has now.
+pub struct Copied {
+    /// Its manifest at the target.
+    pub document: Document,
+    /// The digests at the source of the image, of its copied platforms and of their attachments.
+    pub manifests: HashSet<Digest>,
+}
 
 /// Decides about the signatures and other referrers that the target lacks.
 #[async_trait]
@@ -74,7 +77,12 @@ pub struct Route<'a> {
 struct Walk<'a> {
     copier: &'a Copier,
     route: Route<'a>,
+    /// The manifests whose copy has begun.
     seen: HashSet<Digest>,
+    /// The entries of indexes that the source cannot supply.
+    left_out: HashSet<Digest>,
+    /// The manifest whose own copy has failed, after that of its entries.
+    failed: Option<Digest>,
     attachments: Option<&'a dyn Attachments>,
 }
 
@@ -97,7 +105,7 @@ impl Copier {
         Self { platforms, ..self }
     }
 
-    /// Leaves out the platforms that the source lacks, with a warning.
+    /// Also leaves out the platforms of which the source has the manifest, but no layer, and chosen platforms that it lacks.
     #[must_use]
     pub fn allowing_gaps(self) -> Self {
         Self { allows_gaps: true, ..self }
@@ -120,32 +128,44 @@ impl Copier {
         &self.meter
     }
 
-    /// Copies what the target lacks of an image, and then sets the tag. Returns the manifest.
+    /// Copies what the target lacks of an image, and then sets the tag. Without `attachments`, all of them are copied.
+    ///
+    /// A sparse index is copied with the platforms that the source has, and with a warning. It fails with [`Error::SparseIndex`] if
+    /// the target accepts only complete indexes.
     pub async fn copy(
         &self,
         route: Route<'_>,
         digest: Digest,
         tagging: Option<Tagging<'_>>,
-    ) -> Result<Document, Error> {
-        self.copy_with(route, digest, tagging, None).await
+        attachments: Option<&dyn Attachments>,
+    ) -> Result<Copied, Error> {
+        let document = route.source.manifest(route.from, digest).await?;
+        let mut walk = Walk::new(self, route, digest, attachments);
+        walk.visit_and_tag(&document, tagging).await?;
+        Ok(walk.into_copied(document))
     }
 
-    /// Like [`Copier::copy`]. If the target refuses an index because some platforms are left out, it gets a new index of the others.
+    /// Like [`Copier::copy`]. If gaps were asked for, by [`Copier::with_platforms`] or [`Copier::allowing_gaps`], and the target
+    /// refuses the index because of them, it gets a new index of the other platforms.
     pub async fn copy_or_reduce(
         &self,
         route: Route<'_>,
         digest: Digest,
         tagging: Option<Tagging<'_>>,
-    ) -> Result<Document, Error> {
-        let refusal = match self.copy(route, digest, tagging).await {
-            Err(Error::Registry(error)) if matches!(error.status().map(u16::from), Some(400 | 404)) => error,
-            result => return result,
-        };
+    ) -> Result<Copied, Error> {
         let index = route.source.manifest(route.from, digest).await?;
-        let children = self.children(route, &index).await?;
-        if children.len() == index.manifest.children.len() {
-            return Err(refusal.into());
+        let mut walk = Walk::new(self, route, digest, None);
+        let Err(error) = walk.visit_and_tag(&index, tagging).await else { return Ok(walk.into_copied(index)) };
+
+        let mut children = index.children_for(&self.platforms);
+        children.retain(|child| !walk.left_out.contains(child));
+        let has_gaps = !children.is_empty() && children.len() < index.manifest.children.len();
+        let expects_gaps = self.allows_gaps || !self.platforms.is_empty();
+        let is_index_refused = walk.failed == Some(digest) && is_refused_as_invalid(&error);
+        if !(has_gaps && expects_gaps && is_index_refused) {
+            return Err(error);
         }
+
         let mut json = index.json();
         if let Some(entries) = json["manifests"].as_array_mut() {
             entries.retain(|entry| children.iter().any(|child| entry["digest"] == child.to_string()));
@@ -157,75 +177,12 @@ impl Copier {
              the index; to keep both, set validation.manifests.indexes.platforms to none",
             route.to, reduced.digest
         ));
-        Ok(reduced)
-    }
-
-    /// Like [`Copier::copy`], with a choice among the attachments.
-    pub async fn copy_with(
-        &self,
-        route: Route<'_>,
-        digest: Digest,
-        tagging: Option<Tagging<'_>>,
-        attachments: Option<&dyn Attachments>,
-    ) -> Result<Document, Error> {
-        let copied = self.copy_if_selected(route, digest, tagging, attachments).await?;
-        copied.ok_or_else(|| Error::Invalid(NO_PLATFORM.to_owned()))
-    }
-
-    /// Like [`Copier::copy_with`], but returns `None` for an image that has none of the chosen platforms.
-    pub async fn copy_if_selected(
-        &self,
-        route: Route<'_>,
-        digest: Digest,
-        tagging: Option<Tagging<'_>>,
-        attachments: Option<&dyn Attachments>,
-    ) -> Result<Option<Document>, Error> {
-        let document = route.source.manifest(route.from, digest).await?;
-        let mut walk = Walk { copier: self, route, seen: HashSet::from([digest]), attachments };
-        match walk.visit(&document, false, 0).await {
-            Err(Error::Other(error)) if error.is::<NoPlatform>() => return Ok(None),
-            visited => visited?,
-        }
-
-        if tagging.is_some() {
-            route.target.put_manifest(route.to, &document, tagging).await?;
-        }
-        Ok(Some(document))
+        Ok(walk.into_copied(reduced))
     }
 
     /// Copies one blob, unless the target has it. Fails with [`Error::Missing`] if neither end has it.
     pub async fn copy_blob(&self, route: Route<'_>, digest: Digest) -> Result<(), Error> {
-        self.blob(route, digest, true).await
-    }
-
-    /// The entries of an index that are copied.
-    async fn children(&self, route: Route<'_>, index: &Document) -> Result<Vec<Digest>, Error> {
-        if index.manifest.children.is_empty() {
-            return Ok(Vec::new());
-        }
-        let selected = platform::select(&index.body, &self.platforms);
-        let Some(first) = selected.first() else {
-            return Err(Error::Other(Box::new(NoPlatform)));
-        };
-        let mut children = Vec::new();
-        for child in &selected {
-            if !self.allows_gaps || route.can_supply(*child).await? {
-                children.push(*child);
-            }
-        }
-        if children.is_empty() {
-            return Err(Error::Missing(format!("the manifest {first} or its layers")));
-        }
-        if children.len() < selected.len() {
-            self.warn(format!(
-                "the source has only {} of the {} entries of the index {}@{}",
-                children.len(),
-                selected.len(),
-                route.to,
-                index.digest
-            ));
-        }
-        Ok(children)
+        self.blob(route, digest, true).await.map(drop)
     }
 
     fn turn_of(&self, blob: Digest) -> Arc<Semaphore> {
@@ -236,12 +193,13 @@ impl Copier {
         turn
     }
 
-    /// `is_needed` is false for a layer that may be stored elsewhere.
-    async fn blob(&self, route: Route<'_>, digest: Digest, is_needed: bool) -> Result<(), Error> {
+    /// `is_needed` is false for a layer that may be stored elsewhere. Returns true if the blob is new at the target.
+    async fn blob(&self, route: Route<'_>, digest: Digest, is_needed: bool) -> Result<bool, Error> {
         let Route { source, from, target, to, is_within, .. } = route;
         let _turn = self.turn_of(digest).acquire_owned().await;
         let place = if is_within { Some(from.clone()) } else { self.places.lock().get(&digest).cloned() };
-        if target.size(to, digest).await?.is_some() {
+        let is_present = target.size(to, digest).await?.is_some();
+        if is_present {
             self.meter.count(|totals| totals.present += 1);
         } else if let Some(place) = place.filter(|place| place != to)
             && target.mount(to, digest, &place).await?
@@ -249,7 +207,7 @@ impl Copier {
             self.meter.count(|totals| totals.mounted += 1);
         } else {
             let Some(size) = source.size(from, digest).await? else {
-                return if is_needed { Err(Error::Missing(format!("the blob {digest}"))) } else { Ok(()) };
+                return if is_needed { Err(Error::Missing(format!("the blob {digest}"))) } else { Ok(false) };
             };
             self.meter.count(|totals| totals.wanted += size);
             let feed = Feed::new(source, from, digest, size, self.meter.clone());
@@ -262,18 +220,34 @@ impl Copier {
             places.clear();
         }
         places.insert(digest, to.clone());
-        Ok(())
+        Ok(!is_present)
+    }
+}
+
+fn is_refused_as_invalid(error: &Error) -> bool {
+    match error {
+        Error::SparseIndex(_, refusal) => is_refused_as_invalid(refusal),
+        Error::Registry(error) => matches!(error.status().map(u16::from), Some(400 | 404)),
+        _ => false,
+    }
+}
+
+/// Many registries refuse every SHA-512 digest, with a message that suggests damaged bytes.
+fn explain_sha512(document: &Document, error: Error) -> Error {
+    match error {
+        Error::Registry(refusal)
+            if document.digest.algorithm() == Algorithm::Sha512 && refusal.has_code("DIGEST_INVALID") =>
+        {
+            Error::Invalid(format!("the target may not support SHA-512 digests: {refusal}"))
+        }
+        error => error,
     }
 }
 
 impl Route<'_> {
-    /// False for a platform that was left out. containerd keeps the manifest and the config of such a platform, but no layer.
-    async fn can_supply(&self, digest: Digest) -> Result<bool, Error> {
-        let document = match self.source.manifest(self.from, digest).await {
-            Err(Error::Missing(_)) => return Ok(false),
-            document => document?,
-        };
-        let layers = layers(&document);
+    /// False for a platform that containerd has left out: it keeps the manifest and the config, but no layer.
+    async fn can_supply(&self, document: &Document) -> Result<bool, Error> {
+        let layers = layers(document);
         for layer in layers.iter().filter_map(|layer| layer["digest"].as_str()?.parse().ok()) {
             if self.source.size(self.from, layer).await?.is_some() || self.target.size(self.to, layer).await?.is_some()
             {
@@ -292,41 +266,114 @@ impl Route<'_> {
     }
 }
 
-impl Walk<'_> {
+impl<'a> Walk<'a> {
+    fn new(copier: &'a Copier, route: Route<'a>, image: Digest, attachments: Option<&'a dyn Attachments>) -> Self {
+        Self { copier, route, seen: HashSet::from([image]), left_out: HashSet::new(), failed: None, attachments }
+    }
+
+    fn into_copied(self, document: Document) -> Copied {
+        Copied { document, manifests: &self.seen - &self.left_out }
+    }
+
+    async fn visit_and_tag(&mut self, image: &Document, tagging: Option<Tagging<'_>>) -> Result<(), Error> {
+        self.visit(image, false, 0).await?;
+        if tagging.is_some() {
+            let tagged = self.route.target.put_manifest(self.route.to, image, tagging).await;
+            tagged.inspect_err(|_| self.failed = Some(image.digest))?;
+        }
+        Ok(())
+    }
+
     /// Copies a manifest after its content, and then what is attached to it. `must_put` stores it even if the target has it.
     async fn visit(&mut self, document: &Document, must_put: bool, depth: usize) -> Result<(), Error> {
-        let (Self { copier, route, .. }, Document { digest, manifest, .. }) = (&*self, document);
-        let (copier, route) = (*copier, *route);
-        for child in copier.children(route, document).await? {
-            self.follow(child, false, depth).await?;
+        let gap = self.copy_children(document, depth).await?;
+        let copied = self.copy_manifest(document, must_put).await.map_err(|error| explain_sha512(document, error));
+        match (copied.inspect_err(|_| self.failed = Some(document.digest)), gap) {
+            (Err(refusal), Some(gap)) if !refusal.is_transient() => {
+                return Err(Error::SparseIndex(Box::new(gap), Box::new(refusal)));
+            }
+            (copied, _) => copied?,
         }
-        if must_put || route.target.resolve(route.to, &Reference::Digest(*digest)).await?.is_none() {
-            let own = manifest.blobs.iter().map(|blob| (blob.digest, true));
-            let blobs: Vec<_> = own.chain(manifest.elsewhere.iter().map(|layer| (layer.digest, false))).collect();
-            let copies = stream::iter(blobs).map(|(digest, is_needed)| copier.blob(route, digest, is_needed));
-            copies.buffer_unordered(PARALLEL).try_collect::<()>().await?;
-            route.target.put_manifest(route.to, document, None).await?;
+        self.copy_attachments(document.digest, depth).await
+    }
+
+    /// Copies the entries of an index. Returns one that the source lacks, if there is any.
+    async fn copy_children(&mut self, index: &Document, depth: usize) -> Result<Option<Digest>, Error> {
+        let Self { copier, route, .. } = *self;
+        let children = index.children_for(&copier.platforms);
+        if children.is_empty() && !index.manifest.children.is_empty() {
+            return Err(Error::NoPlatform);
         }
-        for (referrer, is_listed) in route.referrers(*digest).await? {
-            if !is_listed && !self.wants(&Reference::Digest(referrer)).await? {
+
+        let mut gaps = Vec::new();
+        let mut lacks_layers = false;
+        for child in &children {
+            if self.seen.contains(child) {
                 continue;
             }
-            match self.follow(referrer, !is_listed, depth).await {
-                // The collector of registry:2 removes referrers, and leaves their list.
-                Err(Error::Missing(_))
-                    if matches!(route.source.manifest(route.from, referrer).await, Err(Error::Missing(_))) =>
-                {
-                    copier.warn(format!(
-                        "the source lists {referrer} as attached to {}@{digest}, but lacks it",
-                        route.from
-                    ));
-                    continue;
+            match self.read(*child).await? {
+                Some(document) if !copier.allows_gaps || route.can_supply(&document).await? => {
+                    self.follow(&document, false, depth).await?;
                 }
-                followed => followed?,
+                None if !copier.allows_gaps && !copier.platforms.is_empty() => {
+                    return Err(Error::Missing(format!("the manifest {child}")));
+                }
+                document => {
+                    lacks_layers |= document.is_some();
+                    gaps.push(*child);
+                }
             }
+        }
+
+        let Some(first) = gaps.first().copied() else { return Ok(None) };
+        if lacks_layers && gaps.len() == children.len() {
+            return Err(Error::Missing(format!("the manifest {first} or its layers")));
+        }
+        copier.warn(format!(
+            "the source has only {} of the {} entries of the index {}@{}",
+            children.len() - gaps.len(),
+            children.len(),
+            route.to,
+            index.digest
+        ));
+        self.left_out.extend(gaps);
+        Ok(Some(first))
+    }
+
+    /// Copies the blobs of a manifest, and then the manifest. If the target has it already, it may still lack foreign layers.
+    async fn copy_manifest(&self, document: &Document, must_put: bool) -> Result<(), Error> {
+        let Self { copier, route, .. } = *self;
+        let Document { digest, manifest, .. } = document;
+        let is_new = must_put || route.target.resolve(route.to, &Reference::Digest(*digest)).await?.is_none();
+
+        let required = manifest.blobs.iter().filter(|_| is_new).map(|blob| (blob.digest, true));
+        let blobs: Vec<_> = required.chain(manifest.foreign_layers().map(|layer| (layer, false))).collect();
+        let copies = stream::iter(blobs).map(|(digest, is_needed)| copier.blob(route, digest, is_needed));
+        let arrivals: Vec<bool> = copies.buffer_unordered(PARALLEL).try_collect().await?;
+
+        if is_new || arrivals.contains(&true) {
+            route.target.put_manifest(route.to, document, None).await?;
+        }
+        Ok(())
+    }
+
+    async fn copy_attachments(&mut self, image: Digest, depth: usize) -> Result<(), Error> {
+        let Self { copier, route, .. } = *self;
+        for (referrer, is_listed) in route.referrers(image).await? {
+            let is_done = is_listed && self.seen.contains(&referrer);
+            if is_done || !is_listed && !self.wants(&Reference::Digest(referrer)).await? {
+                continue;
+            }
+            // The collector of registry:2 removes referrers, and leaves their list.
+            let Some(document) = self.read(referrer).await? else {
+                copier.warn(format!("the source lists {referrer} as attached to {}@{image}, but lacks it", route.from));
+                continue;
+            };
+            self.follow(&document, !is_listed, depth).await?;
             copier.meter.count(|totals| totals.attachments += u64::from(!is_listed));
         }
-        let tags: Vec<Reference> = cosign::tags(digest).map(|(tag, _)| Reference::Tag(tag)).collect();
+
+        let tags: Vec<Reference> = cosign::tags(&image).map(|(tag, _)| Reference::Tag(tag)).collect();
         let heads = try_join_all(tags.iter().map(|tag| route.source.resolve(route.from, tag))).await?;
         for (tag, head) in tags.iter().zip(heads) {
             if let (Reference::Tag(tag), Some(head)) = (tag, head) {
@@ -343,18 +390,30 @@ impl Walk<'_> {
         }
     }
 
-    fn follow(&mut self, digest: Digest, must_put: bool, depth: usize) -> BoxFuture<'_, Result<(), Error>> {
+    /// `None` if the source lacks the manifest.
+    async fn read(&self, digest: Digest) -> Result<Option<Document>, Error> {
+        match self.route.source.manifest(self.route.from, digest).await {
+            Err(Error::Missing(_)) => Ok(None),
+            document => document.map(Some),
+        }
+    }
+
+    fn follow<'f>(
+        &'f mut self,
+        document: &'f Document,
+        must_put: bool,
+        depth: usize,
+    ) -> BoxFuture<'f, Result<(), Error>> {
         async move {
-            if depth >= DEPTH_MAX || self.seen.len() >= MANIFESTS_MAX {
+            if depth >= DEPTH_MAX || self.seen.len() + self.left_out.len() >= MANIFESTS_MAX {
                 return Err(Error::Invalid(format!(
                     "the image has more than {DEPTH_MAX} levels or {MANIFESTS_MAX} manifests"
                 )));
             }
-            if !self.seen.insert(digest) && !must_put {
+            if !self.seen.insert(document.digest) && !must_put {
                 return Ok(());
             }
-            let document = self.route.source.manifest(self.route.from, digest).await?;
-            self.visit(&document, must_put, depth + 1).await
+            self.visit(document, must_put, depth + 1).await
         }
         .boxed()
     }
@@ -374,7 +433,7 @@ impl Walk<'_> {
                 return Ok(());
             }
         }
-        self.follow(digest, false, depth).await?;
+        self.follow(&document, false, depth).await?;
         self.copier.meter.count(|totals| totals.attachments += 1);
         target.put_manifest(to, &document, Some(Tagging { tag, if_absent: false, pushed })).await
     }

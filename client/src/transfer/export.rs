@@ -8,7 +8,7 @@ use super::{
 use crate::platform::{self, FileExt as _};
 use async_trait::async_trait;
 use bytes::Bytes;
-use flotilla_proto::oci::{Digest, Hasher, ManifestKind, Reference, RepositoryName, cosign};
+use flotilla_proto::oci::{Digest, Hasher, ManifestKind, Reference, RepositoryName};
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -44,15 +44,16 @@ fn temporary(path: &Path) -> io::Result<(File, TempPath)> {
     Ok(file.into_parts())
 }
 
-fn header(name: &str, size: u64) -> io::Result<tar::Header> {
+/// The blocks that precede a file in a tar file. A long name, such as that of a SHA-512, takes more than one.
+fn header(name: &str, size: u64) -> io::Result<Vec<u8>> {
     let mut header = tar::Header::new_ustar();
-    header.set_path(name)?;
     header.set_size(size);
     header.set_mode(0o644);
     header.set_uid(0);
     header.set_gid(0);
-    header.set_cksum();
-    Ok(header)
+    let mut blocks = tar::Builder::new(Vec::new());
+    blocks.append_data(&mut header, name, io::empty())?;
+    Ok(blocks.get_ref().clone())
 }
 
 impl Export {
@@ -100,7 +101,7 @@ impl Export {
 
     /// Lists an image that was copied, by a tag or by its digest.
     pub fn list(&self, repository: &RepositoryName, reference: Reference, document: &Document) {
-        let is_attachment = matches!(&reference, Reference::Tag(tag) if cosign::subject(tag.as_str()).is_some());
+        let is_attachment = matches!(&reference, Reference::Tag(tag) if document.subject_under(tag).is_some());
         let keys: &[&str] = if is_attachment { &[ATTACHMENT_NAME] } else { &NAMES };
         let name = Name { host: self.host.lock().clone(), repository: repository.clone(), reference: Some(reference) };
         let mut descriptor = document.descriptor();
@@ -189,18 +190,20 @@ impl Export {
         mut pieces: BoxStream<'_, io::Result<Bytes>>,
     ) -> Result<(), Error> {
         let (path, failed) = (&self.layout.path, |error| Error::File(self.layout.path.clone(), error));
+        let final_header = header(name, size).map_err(failed)?;
+        let header_size = final_header.len() as u64;
         let (file, start, own) = match self.tar.as_ref().zip(self.layout.tar.clone()) {
             // Each file has its own place, so that several can be written at once.
             Some(((_, end), file)) => {
                 let start = {
                     let mut end = end.lock();
-                    let start = *end + BLOCK;
+                    let start = *end + header_size;
                     *end = start + size.next_multiple_of(BLOCK);
                     start
                 };
                 // Not in the background: the copy may be dropped at any wait, and a place without a header would end the archive.
-                header(&format!("incomplete-{start}"), size)
-                    .and_then(|it| file.write_all_at(it.as_bytes(), start - BLOCK))
+                header(&format!("incomplete-{start}"), header_size - BLOCK + size)
+                    .and_then(|placeholder| file.write_all_at(&placeholder, start - header_size))
                     .map_err(failed)?;
                 (file, start, None)
             }
@@ -225,10 +228,10 @@ impl Export {
         if at != start + size || hasher.map(Hasher::finish) != digest {
             return Err(Error::Invalid(format!("the source has sent other bytes than those of {name}")));
         }
-        let (target, header) = (path.join(name), header(name, size).map_err(failed));
+        let target = path.join(name);
         match own {
             Some(own) => blocking(path, move || file.sync_all().and_then(|()| Ok(own.persist(target)?))).await?,
-            None => file.write_all_at(header?.as_bytes(), start - BLOCK).map_err(failed)?,
+            None => file.write_all_at(&final_header, start - header_size).map_err(failed)?,
         }
         self.layout.content.lock().spots.insert(name.to_owned(), start..at);
         Ok(())

@@ -17,7 +17,7 @@ pub mod signatures;
 mod upload;
 
 pub use archive::UNPACKED_BYTES_MAX;
-pub use copier::{Attachments, Copier, NO_PLATFORM, Route};
+pub use copier::{Attachments, Copied, Copier, NO_PLATFORM, Route};
 pub use export::Export;
 pub use feed::{Feed, Meter, Totals};
 pub use layout::Layout;
@@ -27,7 +27,7 @@ pub use remote::{AUTOMATIC, PULLED, PUSHED, Remote};
 use crate::retry::is_transient;
 use async_trait::async_trait;
 use bytes::Bytes;
-use flotilla_proto::oci::{self, Digest, Reference, RepositoryName, Tag};
+use flotilla_proto::oci::{self, Digest, Reference, RepositoryName, Tag, attachment, platform};
 use futures_util::stream::BoxStream;
 use std::{io, ops::Range, path::PathBuf};
 
@@ -128,6 +128,12 @@ pub enum Error {
     /// The source lacks this part of the image.
     #[error("the source lacks {0}, or it is damaged there")]
     Missing(String),
+    /// The source lacks this entry of an index, and the target has refused the index for this reason.
+    #[error("the source lacks the manifest {0} of this index, and the target refuses the index: {1}")]
+    SparseIndex(Box<Digest>, Box<Self>),
+    /// Nothing of an index would be copied.
+    #[error("{NO_PLATFORM}")]
+    NoPlatform,
     /// The target has the tag with another digest.
     #[error("the tag exists with another digest, and was left as it is")]
     Taken,
@@ -151,7 +157,13 @@ impl Error {
         match self {
             Self::Registry(error) => is_transient(error),
             Self::Unread(_, error) => error.is_transient(),
-            Self::Missing(_) | Self::Taken | Self::Invalid(_) | Self::File(..) | Self::Other(_) => false,
+            Self::Missing(_)
+            | Self::SparseIndex(..)
+            | Self::NoPlatform
+            | Self::Taken
+            | Self::Invalid(_)
+            | Self::File(..)
+            | Self::Other(_) => false,
         }
     }
 }
@@ -165,6 +177,21 @@ impl Document {
         }
         let manifest = oci::Manifest::parse_stored(&body, media_type).map_err(|error| invalid(error.to_string()))?;
         Ok(Self { digest, body, manifest })
+    }
+
+    /// The manifests that it lists for these platforms; all for an empty list.
+    pub fn children_for(&self, platforms: &[platform::Wanted]) -> Vec<Digest> {
+        let children = self.manifest.children.iter().map(|child| child.digest);
+        if platforms.is_empty() {
+            return children.collect();
+        }
+        let selected = platform::select(&self.body, platforms);
+        children.filter(|child| selected.contains(child)).collect()
+    }
+
+    /// The image that it is attached to if it has this tag; `None` if it is an image itself.
+    pub fn subject_under(&self, tag: &Tag) -> Option<Digest> {
+        attachment::subject(tag.as_str(), attachment::Target { digest: self.digest, body: &self.body })
     }
 
     fn json(&self) -> serde_json::Value {

@@ -4,13 +4,13 @@ use super::{Document, Error, Feed, Head, Pieces, Source, Tagging, Target, host::
 use crate::{
     Registry, harbor,
     http::Answer,
-    registry::{ACCEPT, Upload, digest_of, fallback_tag, refused},
+    registry::{ACCEPT, Upload, digest_of, is_referrers_list, refused},
     retry::{Policy, is_transient},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_proto::{
-    oci::{Digest, ManifestKind, Reference, RepositoryName, Tag},
+    oci::{Algorithm, Digest, ManifestKind, Reference, RepositoryName, Tag, attachment::referrers_tag},
     time,
 };
 use futures_util::{StreamExt as _, stream};
@@ -29,6 +29,7 @@ pub const AUTOMATIC: HeaderName = HeaderName::from_static("flotilla-automatic");
 pub const PUSHED: HeaderName = HeaderName::from_static("flotilla-pushed");
 /// Header of a push with the time at which the source has last served the manifest.
 pub const PULLED: HeaderName = HeaderName::from_static("flotilla-pulled");
+const TAG_PARAMETER: &str = "?tag=";
 /// Longest wait for an answer, or for the next bytes of an upload to leave.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
@@ -46,6 +47,17 @@ pub struct Remote {
 
 fn is_absent(error: &crate::Error) -> bool {
     error.status() == Some(StatusCode::NOT_FOUND)
+}
+
+/// A push by tag gives the manifest a SHA-256, so one with another digest is pushed by digest, with its tag as a parameter.
+fn put_path(repository: &RepositoryName, digest: Digest, tagging: Option<Tagging<'_>>) -> String {
+    match tagging {
+        None => format!("/v2/{repository}/manifests/{digest}"),
+        Some(Tagging { tag, .. }) if digest.algorithm() == Algorithm::Sha256 => {
+            format!("/v2/{repository}/manifests/{tag}")
+        }
+        Some(Tagging { tag, .. }) => format!("/v2/{repository}/manifests/{digest}{TAG_PARAMETER}{tag}"),
+    }
 }
 
 impl Remote {
@@ -221,6 +233,31 @@ impl Remote {
         Ok(self.send(Method::DELETE, &path, &[(AUTOMATIC, "1")], Bytes::new(), &[202, 404]).await.map(drop)?)
     }
 
+    /// Sends a manifest. The answer has the status 201, or 412 if the condition does not hold.
+    async fn put(
+        &self,
+        repository: &RepositoryName,
+        document: &Document,
+        tagging: Option<Tagging<'_>>,
+        condition: Option<(HeaderName, &str)>,
+    ) -> Result<Answer, Error> {
+        let pushed = tagging.and_then(|tagging| tagging.pushed).map(time::rfc3339);
+        let mut headers = vec![(header::CONTENT_TYPE, document.manifest.kind.as_str())];
+        headers.extend(pushed.as_deref().map(|pushed| (PUSHED, pushed)));
+        headers.extend(condition);
+
+        let path = put_path(repository, document.digest, tagging);
+        let answer = self.send(Method::PUT, &path, &headers, document.body.clone(), &[201, 412]).await?;
+        let ignores_tag = path.contains(TAG_PARAMETER) && !answer.headers.contains_key("oci-tag");
+        if answer.status == StatusCode::CREATED && ignores_tag {
+            return Err(Error::Invalid(format!(
+                "{} has stored {}, but cannot tag a manifest with this kind of digest",
+                self.address, document.digest
+            )));
+        }
+        Ok(answer)
+    }
+
     /// Adds or removes the entry of a referrer in the index under the fallback tag, as the specification asks of clients.
     async fn change_fallback(
         &self,
@@ -230,13 +267,13 @@ impl Remote {
         entry: Option<Value>,
     ) -> Result<(), Error> {
         let (path, kind) =
-            (format!("/v2/{repository}/manifests/{}", fallback_tag(&subject)), ManifestKind::OciIndex.as_str());
+            (format!("/v2/{repository}/manifests/{}", referrers_tag(&subject)), ManifestKind::OciIndex.as_str());
         let _turn = self.fallback_turn.acquire().await;
         let answer = self.send(Method::GET, &path, &[(header::ACCEPT, ACCEPT)], Bytes::new(), &[200, 404]).await?;
         let index: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         let mut entries = match index["manifests"].as_array() {
             _ if answer.status == StatusCode::NOT_FOUND => Vec::new(),
-            Some(entries) if Digest::of(subject.algorithm(), &answer.body) != subject => entries.clone(),
+            entries if is_referrers_list(&subject, &answer.body) => entries.cloned().unwrap_or_default(),
             _ if entry.is_none() => return Ok(()),
             _ => {
                 return Err(Error::Invalid(format!(
@@ -328,31 +365,30 @@ impl Target for Remote {
         document: &Document,
         tagging: Option<Tagging<'_>>,
     ) -> Result<(), Error> {
-        let Document { digest, body, manifest } = document;
+        let Document { digest, manifest, .. } = document;
         let reference = tagging.map_or(Reference::Digest(*digest), |tagging| Reference::Tag(tagging.tag.clone()));
-        let (path, pushed) =
-            (format!("/v2/{repository}/manifests/{reference}"), tagging.and_then(|it| it.pushed).map(time::rfc3339));
-        let mut headers = vec![(header::CONTENT_TYPE, manifest.kind.as_str())];
-        headers.extend(pushed.as_deref().map(|pushed| (PUSHED, pushed)));
         let is_ours =
             async || Ok::<_, Error>(self.resolve(repository, &reference).await?.map(|head| head.digest == *digest));
         let etag = format!("\"{digest}\"");
+        let mut condition = None;
         if tagging.is_some_and(|tagging| tagging.if_absent) {
-            // Most registries ignore the headers.
-            match is_ours().await? {
+            // Most registries ignore the condition.
+            condition = Some(match is_ours().await? {
                 Some(false) => return Err(Error::Taken),
-                Some(true) => headers.push((header::IF_MATCH, &etag)),
-                None => headers.push((header::IF_NONE_MATCH, "*")),
-            }
+                Some(true) => (header::IF_MATCH, etag.as_str()),
+                None => (header::IF_NONE_MATCH, "*"),
+            });
         }
-        let answer = self.send(Method::PUT, &path, &headers, body.clone(), &[201, 412]).await?;
+        let answer = self.put(repository, document, tagging, condition).await?;
         if answer.status == StatusCode::PRECONDITION_FAILED {
             match is_ours().await? {
                 // An earlier attempt has set the tag.
                 Some(true) => {}
                 Some(false) if tagging.is_some_and(|tagging| tagging.if_absent) => return Err(Error::Taken),
                 // Harbor's answer for an immutable tag.
-                Some(false) | None => return Err(refused(Method::PUT, &path, &answer).into()),
+                Some(false) | None => {
+                    return Err(refused(Method::PUT, &put_path(repository, *digest, tagging), &answer).into());
+                }
             }
         }
         match manifest.subject.as_ref().filter(|_| tagging.is_none() && !answer.headers.contains_key("oci-subject")) {
@@ -378,12 +414,7 @@ impl Target for Remote {
             Some(etag) => (header::IF_MATCH, etag.as_str()),
             None => (header::IF_NONE_MATCH, "*"),
         };
-        let pushed = tagging.pushed.map(time::rfc3339);
-        let mut headers = vec![(header::CONTENT_TYPE, document.manifest.kind.as_str()), condition];
-        headers.extend(pushed.as_deref().map(|pushed| (PUSHED, pushed)));
-
-        let path = format!("/v2/{repository}/manifests/{}", tagging.tag);
-        let answer = self.send(Method::PUT, &path, &headers, document.body.clone(), &[201, 412]).await?;
+        let answer = self.put(repository, document, Some(tagging), Some(condition)).await?;
         if answer.status == StatusCode::PRECONDITION_FAILED { Err(Error::Taken) } else { Ok(()) }
     }
 }

@@ -3,9 +3,11 @@
 mod access;
 mod acme;
 mod adoption;
+mod attachments;
 mod browse;
 mod cached;
 mod events;
+mod foreign_layers;
 mod keeping;
 mod namespaces;
 mod purge;
@@ -19,6 +21,7 @@ mod undo;
 mod untagged;
 
 use super::Error;
+use super::state::foreign_layers::is_foreign_layer;
 use super::state::keys::{self, Table, key, prefix_end, queued, segment, split_timed, timed};
 use super::state::records::{damaged, decode, get, scan};
 use super::state::{self, Tables, TablesError, TokenKeyId};
@@ -246,7 +249,11 @@ impl View {
         while let Some(next) = below.pop().filter(|_| seen.len() < LOOKS_MAX) {
             let manifest: Option<wire::Manifest> = get(self.tables(), &key(Table::Manifest, &[&repository.0, &next]))?;
             let Some(manifest) = manifest.filter(|_| seen.insert(next)) else { continue };
-            for blob in manifest.blobs.iter().filter_map(|blob| Digest::from_bytes(blob)) {
+            for stored in &manifest.blobs {
+                let Some(blob) = Digest::from_bytes(stored) else { continue };
+                if is_foreign_layer(&manifest, stored) && self.link(repository, &blob)?.is_none() {
+                    continue;
+                }
                 if lost.contains(&blob) || self.blob_anywhere(&blob)?.is_some_and(|blob| blob.suspect) {
                     found.insert(blob);
                 }

@@ -69,7 +69,7 @@ impl Choice {
             return Ok((self.tag.is_some() || !has_moved_on).then(|| new_base(link, here)));
         }
         let rules = registry.rules(&view, self.repository.as_str())?;
-        let is_immutable = here.is_some() && rules.immutable(self.repository.as_str(), tag.as_str()).is_some();
+        let is_immutable = here.is_some() && rules.immutable(&view, self.repository.as_str(), tag.as_str()).is_some();
         let is_conflict = base != there && (base != here || is_immutable);
         Ok(is_conflict.then(|| new_base(link, there)))
     }

@@ -36,7 +36,7 @@ const RECHECK: Duration = Duration::from_secs(60);
 /// Worker that writes the guard into each store that lacks it.
 pub(crate) struct CollectorGuard {
     metadata: Arc<dyn MetadataStore>,
-    /// Also knows the second store.
+    /// [`BlobStore::secondary`] leads from it to the second store.
     primary: Arc<dyn BlobStore>,
     next_check: Instant,
 }

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     blobstore::{BlobStore, Key},
     metadata::View,
-    registry::{Registry, new_id, put_command},
+    registry::{Registry, foreign_layers, new_id, put_command},
     stores::marker::ensure_ours,
     workers::{Report, Worker, pace::backlog_cleared},
 };
@@ -110,6 +110,7 @@ impl Adopter {
                     let put = wire::PutManifest {
                         blobs: found.blobs.iter().map(|(digest, _)| digest.to_bytes().into()).collect(),
                         allow_missing_children: true,
+                        foreign_layers: foreign_layers(&found.manifest, view.cluster()?.feature_level),
                         ..put_command(repository, found.digest, &found.manifest, found.body.clone())
                     };
                     (adopt_item::Change::Manifest(Box::new(put)), None)
@@ -122,7 +123,8 @@ impl Adopter {
                 Change::GoneManifest(digest) => (adopt_item::Change::GoneManifest(digest.to_bytes().into()), None),
             };
             let rules = self.registry.rules(&view, name)?;
-            let free = tag.map(Tag::to_string).into_iter().filter(|tag| rules.immutable(name, tag).is_none()).collect();
+            let free =
+                tag.map(Tag::to_string).into_iter().filter(|tag| rules.immutable(&view, name, tag).is_none()).collect();
             let guard = Some(wire::Guard { free, quotas: rules.quotas_of(name), ..rules.guard() });
             let (link, at_wall, repository) = (link.clone(), *at_wall, name.to_owned());
             encoded.push(wire::AdoptItem { link, at_wall, repository, guard, blobs, change: Some(change) });

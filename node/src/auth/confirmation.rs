@@ -4,10 +4,19 @@
 use super::records::Error;
 use flotilla_client::words::count;
 use flotilla_proto::admin::{access::Mistake, keeping::Removals};
-use flotilla_proto::{metadata::REMOVAL_LEVEL, wire::metadata as wire};
+use flotilla_proto::{
+    metadata::{CONTENT_LEVEL, REMOVAL_LEVEL},
+    wire::metadata as wire,
+};
 
 pub(super) fn retention(policy: &wire::Policy) -> &[wire::RetentionRule] {
     policy.keep.as_ref().map_or(&[], |keep| &keep.retention)
+}
+
+/// The `retention_matches_digest_tags` of the next policy or document. It is only turned on with a change of the retention rules,
+/// because then their author sees the plan.
+pub(super) fn matches_digest_tags(next: &wire::Policy, in_force: &wire::Policy, level: u32) -> bool {
+    if retention(next) == retention(in_force) { in_force.retention_matches_digest_tags } else { level >= CONTENT_LEVEL }
 }
 
 /// Gives the next policy what it inherits from the one in force. Returns the mistake if the cluster cannot store it yet.
@@ -19,6 +28,7 @@ pub(super) fn succeed(next: &mut wire::Policy, in_force: &wire::Policy, cluster:
             fix: "upgrade all nodes, then run flotillactl cluster upgrade".to_owned(),
         });
     }
+    next.retention_matches_digest_tags = matches_digest_tags(next, in_force, cluster.feature_level);
     next.retention_version = next.version;
     if in_force.version > 0 && retention(next) == retention(in_force) {
         next.retention_version =

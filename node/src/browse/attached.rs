@@ -4,11 +4,7 @@ use super::documents::{Manifests, cut};
 use super::{Error, NAMED_MAX};
 use crate::metadata::{View, query::RepositoryId};
 use flotilla_proto::browse::Attached;
-use flotilla_proto::oci::{
-    Digest,
-    content::{self, Kind},
-    cosign,
-};
+use flotilla_proto::oci::{Digest, content::Kind, cosign};
 use std::collections::BTreeSet;
 
 /// Artifact types and digests of some of the manifests that are attached to `subject`.
@@ -45,11 +41,10 @@ pub(super) fn kinds(manifests: &mut Manifests<'_>, subject: &Digest) -> Result<V
     Ok(kinds.into_iter().map(str::to_owned).collect())
 }
 
-/// True if the tag attaches something to an image that the repository has. Some tools tag an image with its own digest.
+/// True if the tag attaches something to an image that the repository has.
 pub(super) fn belongs_to_image(view: &View, id: RepositoryId, tag: &str) -> bool {
-    let Some(image) = content::subject(tag) else { return false };
-    let target = tag.parse().ok().and_then(|tag| view.tag(id, &tag).ok()?);
-    target.is_some_and(|target| target.digest != image) && matches!(view.manifest(id, &image), Ok(Some(_)))
+    let Ok(Some(image)) = view.subject_of_tag(id, tag) else { return false };
+    matches!(view.manifest(id, &image), Ok(Some(_)))
 }
 
 /// True if only the manifest tells a signature from an attestation.

@@ -40,7 +40,7 @@ impl Browser {
             for (digest, tags) in selected {
                 let manifest = view.manifest(id, &digest)?.ok_or(Error::ManifestUnknown(Reference::Digest(digest)))?;
                 let all = tags_of(view, id, &digest, TAGS_MAX)?.into_iter();
-                let is_immutable = |tag: &String| rules.immutable(name.as_str(), tag).is_some();
+                let is_immutable = |tag: &String| rules.immutable(view, name.as_str(), tag).is_some();
                 let others = all.clone().filter(|tag| !tags.contains(tag)).filter(is_immutable).take(named);
                 let immutable_tags: Vec<_> =
                     tags.iter().filter(|tag| is_immutable(tag)).cloned().chain(others).collect();

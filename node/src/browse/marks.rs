@@ -7,7 +7,7 @@ use crate::{
 };
 use flotilla_proto::{
     browse::{Marks, Repository},
-    oci::{Digest, RepositoryName, content},
+    oci::{Digest, RepositoryName},
 };
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -59,7 +59,7 @@ fn read(view: &View, policy: &Policy, name: &str) -> Result<Stored, Error> {
     };
 
     let tags = view.list_tags(Order::Pushed, repository.id, &[], TAGS_EXAMINED, &|_| true)?;
-    marks.newest_tag = tags.into_iter().map(|listed| listed.name).find(|tag| content::subject(tag).is_none());
+    marks.newest_tag = tags.into_iter().map(|listed| listed.name).find(|tag| !view.is_attachment(name.as_str(), tag));
     let digest = match marks.newest_tag.as_ref().and_then(|tag| tag.parse().ok()) {
         Some(tag) => view.tag(repository.id, &tag)?.map(|tagged| tagged.digest),
         None => None,

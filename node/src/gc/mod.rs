@@ -17,6 +17,7 @@
 //! push that relies on a purged platform manifest is rejected.
 
 mod delete;
+mod foreign_layers;
 mod heal;
 mod metrics;
 mod old_tree;
@@ -32,6 +33,7 @@ mod sweep;
 mod tests;
 pub mod verify;
 
+pub(crate) use foreign_layers::collect_links;
 pub use metrics::Metrics;
 pub use share::{Share, ShareOf};
 #[cfg(test)]
@@ -85,6 +87,7 @@ pub fn run(supervisor: &Supervisor, setup: &Setup) {
     supervisor.run(Shorten::<queues::Trash>::new(setup.clone()), INTERVAL);
     supervisor.run(Shorten::<queues::Repositories>::new(setup.clone()), INTERVAL);
     supervisor.run(Shorten::<queues::Lists>::new(setup.clone()), INTERVAL);
+    supervisor.run(Shorten::<foreign_layers::Scan>::new(setup.clone()), INTERVAL);
     supervisor.run(delete::Delete::new(setup.clone()), INTERVAL);
     supervisor.run(sweep::Sweep::new(setup.clone()), INTERVAL);
     supervisor.run(scrub::Scrub::new(setup.clone()), scrub::interval(setup.scrub));

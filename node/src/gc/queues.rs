@@ -1,6 +1,6 @@
 //! Workers that process the queues of the state, one bounded change at a time.
 
-use super::{STEP_LIMIT, Setup, collects};
+use super::{STEP_LIMIT, Setup, collect_links, collects};
 use crate::{
     metadata::View,
     workers::{Report, Worker, pace::Pace},
@@ -88,7 +88,7 @@ impl Queue for Links {
     }
 
     async fn shorten(setup: &Setup, limit: u32) -> anyhow::Result<(u64, Report)> {
-        let collected = setup.metadata.change(wire::Collect { limit, links: Vec::new() }).await?;
+        let collected = collect_links(&*setup.metadata, limit).await?;
         setup.metrics.links.inc_by(collected.links);
         setup.metrics.blobs.inc_by(collected.blobs);
         setup.metrics.bytes.inc_by(collected.bytes);

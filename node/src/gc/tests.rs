@@ -1,3 +1,4 @@
+mod foreign_layers;
 mod large_blobs;
 mod world;
 

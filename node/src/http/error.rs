@@ -314,7 +314,9 @@ fn answer(error: &registry::Error) -> (StatusCode, ErrorCode) {
         Error::ManifestUnknown(_) => (StatusCode::NOT_FOUND, ErrorCode::ManifestUnknown),
         Error::ManifestInvalid(ManifestError::TooLarge) => (StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::ManifestInvalid),
         Error::ManifestInvalid(_) | Error::LayerUrl(_) => (StatusCode::BAD_REQUEST, ErrorCode::ManifestInvalid),
-        Error::ManifestBlobUnknown(_) => (StatusCode::BAD_REQUEST, ErrorCode::ManifestBlobUnknown),
+        Error::ManifestBlobUnknown(_) | Error::PlatformsUnknown(_) => {
+            (StatusCode::BAD_REQUEST, ErrorCode::ManifestBlobUnknown)
+        }
         Error::PreconditionFailed => (StatusCode::PRECONDITION_FAILED, ErrorCode::ManifestInvalid),
         Error::DigestMismatch { .. } => (StatusCode::BAD_REQUEST, ErrorCode::DigestInvalid),
         Error::UploadUnknown(_) => (StatusCode::NOT_FOUND, ErrorCode::BlobUploadUnknown),
@@ -395,7 +397,7 @@ pub fn message(error: &Error, status: StatusCode) -> String {
 fn document(error: &Error, text: &str, code: ErrorCode, detail: Option<serde_json::Value>) -> Bytes {
     let entry = |detail| Entry { code: code.as_str(), message: text, detail };
     let errors = match error {
-        Error::Registry(registry::Error::ManifestBlobUnknown(missing)) => {
+        Error::Registry(registry::Error::ManifestBlobUnknown(missing) | registry::Error::PlatformsUnknown(missing)) => {
             missing.iter().map(|digest| entry(Some(serde_json::json!({ "digest": digest.to_string() })))).collect()
         }
         _ => vec![entry(detail)],

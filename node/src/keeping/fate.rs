@@ -2,7 +2,7 @@
 
 use super::{
     Rules, counts, names,
-    rank::{self, LastPull, Named, Rank},
+    rank::{self, Images, Named, Rank},
     selection::Selection,
 };
 use crate::metadata::{
@@ -10,11 +10,7 @@ use crate::metadata::{
     query::{Order, Repository, RepositoryId},
     state::holds::{Hold, Holds, is_by_adoption},
 };
-use flotilla_proto::{
-    metadata::REMOVAL_LEVEL,
-    oci::{Digest, content::subject},
-    wire::metadata as wire,
-};
+use flotilla_proto::{metadata::REMOVAL_LEVEL, oci::Digest, wire::metadata as wire};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BinaryHeap},
@@ -101,9 +97,7 @@ impl Rules {
     /// The tags of a repository that rules name. A rule with `wholeimages` needs the others, too.
     fn named(&self, view: &View, repository: &str, id: RepositoryId) -> Result<Vec<Named>, Error> {
         let rules = self.retention_of(repository);
-        let is_needed = |tag: &str| {
-            rules.iter().any(|(_, rule, set)| names(set, tag) || counts(rule).whole_images && subject(tag).is_none())
-        };
+        let is_needed = |tag: &str| rules.iter().any(|(_, rule, set)| names(set, tag) || counts(rule).whole_images);
         let mut named = Vec::new();
         let mut after = String::new();
         loop {
@@ -111,7 +105,9 @@ impl Rules {
             let Some((last, _)) = page.last() else { break };
             after = last.clone();
             for (name, record) in page.into_iter().filter(|(tag, _)| is_needed(tag)) {
-                named.push(Named { pushed: push_time(view, id, &record)?, name, record, among_last: None });
+                if !self.retention_ignores(view, repository, id, &name)? {
+                    named.push(Named::new(name, push_time(view, id, &record)?, record));
+                }
             }
         }
         Ok(named)
@@ -130,8 +126,12 @@ impl Rules {
             return Ok(None);
         }
         let read = |name: &str| -> Result<Option<Named>, Error> {
-            let Some(record) = view.tag_record(id, name)? else { return Ok(None) };
-            Ok(Some(Named { pushed: push_time(view, id, &record)?, name: name.to_owned(), record, among_last: None }))
+            match view.tag_record(id, name)? {
+                Some(record) if !self.retention_ignores(view, repository, id, name)? => {
+                    Ok(Some(Named::new(name.to_owned(), push_time(view, id, &record)?, record)))
+                }
+                Some(_) | None => Ok(None),
+            }
         };
         let mut named = BTreeMap::new();
         for tag in wanted {
@@ -145,7 +145,8 @@ impl Rules {
             let mut newest = BinaryHeap::new();
             let mut cursor = Vec::new();
             while let Some(listed) = view.list_tags(Order::Pushed, id, &cursor, 1, &|tag| names(set, tag))?.pop() {
-                let Some(tag) = read(&listed.name)? else { break };
+                cursor = listed.cursor;
+                let Some(tag) = read(&listed.name)? else { continue };
                 let is_outranked = newest.len() as u64 == rule.last
                     && newest.peek().is_some_and(|Reverse(certain)| *certain > tag.record.at_wall);
                 if is_outranked || tag.record.at_wall < oldest {
@@ -156,18 +157,13 @@ impl Rules {
                     newest.pop();
                 }
                 named.insert(listed.name, tag);
-                cursor = listed.cursor;
             }
         }
         Ok((view.has_push_order()? && !named.values().any(is_misplaced)).then(|| named.into_values().collect()))
     }
 
     /// Sorts tags, the newest first, and marks those that rules keep as one of the last.
-    fn ranked(
-        selections: &[Selection<'_>],
-        mut named: Vec<Named>,
-        last_pull: &LastPull<'_>,
-    ) -> Result<Vec<Named>, Error> {
+    fn ranked(selections: &[Selection<'_>], mut named: Vec<Named>, images: &Images<'_>) -> Result<Vec<Named>, Error> {
         // Only the tags from before the upgrade have no `order`. Those from another registry arrive in any order.
         let has_copies = named.iter().any(|tag| tag.record.copied);
         named.sort_by_key(|Named { record, .. }| {
@@ -176,7 +172,7 @@ impl Rules {
         for selection in selections {
             let mut own: Vec<&mut Named> =
                 named.iter_mut().filter(|tag| selection.pushed_mono(&tag.name, &tag.record).is_some()).collect();
-            rank::mark_kept(&mut own, selection.number, counts(selection.rule), last_pull)?;
+            rank::mark_kept(&mut own, selection.number, counts(selection.rule), images)?;
         }
         Ok(named)
     }
@@ -218,17 +214,14 @@ impl Rules {
         let holds = self.holds(view, &cluster, (name, repository));
         let mut fates = Vec::new();
         let named = named.map_or_else(|| self.named(view, name, repository.id), Ok)?;
-        let last_pull = |digest: &[u8]| {
-            let Some(digest) = Digest::from_bytes(digest) else { return Ok(None) };
-            let recorded = holds.last_pull(&view.manifest(repository.id, &digest)?.unwrap_or_default())?;
-            Ok(recorded.map(|recorded| recorded..=holds.pulled_at_most(recorded)))
-        };
+        let images = Images { view, repository: repository.id, holds: &holds, grace_ms: view.gc()?.0.grace_ms };
         let selections: Vec<Selection<'_>> =
             rules.iter().map(|(number, rule, set)| Selection::new(*number, rule, set, &named)).collect();
-        for Named { name: tag, record, among_last, .. } in Self::ranked(&selections, named, &last_pull)? {
+        for Named { name: tag, record, among_last, waits_until_mono, .. } in Self::ranked(&selections, named, &images)?
+        {
             let is_named = rules.iter().any(|(.., set)| names(set, &tag));
             let is_wanted =
-                is_named && wanted(&tag) && self.immutable(name, &tag).is_none() && !self.is_excepted(name, &tag);
+                is_named && wanted(&tag) && self.immutable(view, name, &tag).is_none() && !self.is_excepted(name, &tag);
             let Some(digest) = Digest::from_bytes(&record.digest).filter(|_| is_wanted) else { continue };
             let is_pushed = |manifest: &wire::Manifest| !matches!(manifest.waits, Some(Waits::UsedMono(_)));
             let Some(manifest) = view.manifest(repository.id, &digest)?.filter(is_pushed) else { continue };
@@ -245,6 +238,7 @@ impl Rules {
                 ])
             });
             let Some((until_mono, Reverse(rule), by_pull)) = ends.flatten().max() else { continue };
+            let until_mono = until_mono.max(waits_until_mono);
             let hold = holds.of(&record.digest, &manifest, Some(&tag))?.filter(|hold| hold.until() > until_mono);
             let until_mono = hold.as_ref().filter(|hold| hold.ends()).map_or(until_mono, Hold::until);
             let has_home = holds.home(&manifest, Some(&tag))?.is_some();
@@ -287,6 +281,10 @@ impl Rules {
             after = Some(*last);
             for digest in page {
                 let Some(manifest) = view.untagged_image(repository.id, &digest)? else { continue };
+                // Below feature level 8, this is no hold yet.
+                if holds.has_subject_elsewhere(&manifest)? {
+                    continue;
+                }
                 let hold = holds.of(&digest.to_bytes(), &manifest, None)?;
                 fates.push(Fate {
                     tag: wire::DueTag::default(),

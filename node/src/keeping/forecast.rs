@@ -20,8 +20,8 @@ use flotilla_proto::{
         namespaces::namespace_of,
         replication::TakeoverPlan,
     },
-    metadata::{HOUR_MS, REMOVAL_LEVEL},
-    oci::{Digest, content},
+    metadata::{CONTENT_LEVEL, HOUR_MS, REMOVAL_LEVEL},
+    oci::{Digest, attachment::digest_in_referrers_tag},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +82,8 @@ impl Rules {
                     continue;
                 };
                 for (number, _, set) in self.retention_of(name.as_str()) {
-                    let first = || view.list_tags(Order::Name, repository.id, &[], 1, &|tag| names(set, tag));
+                    let is_matched = |tag: &str| names(set, tag) && !view.is_attachment(name.as_str(), tag);
+                    let first = || view.list_tags(Order::Name, repository.id, &[], 1, &is_matched);
                     if idle.contains(&number) && (set.tags.is_empty() || !first()?.is_empty()) {
                         idle.remove(&number);
                     }
@@ -93,6 +94,9 @@ impl Rules {
                 let fates = rules.all_fates(view, (name.as_str(), &repository))?;
                 warnings
                     .extend(doubt(name.as_str(), &fates).filter(|_| warnings.len() < OTHERS_MAX).map(Warning::Other));
+                if warnings.len() < OTHERS_MAX {
+                    warnings.extend(rules.kept_digest_tags(view, name.as_str(), repository.id)?.map(Warning::Other));
+                }
                 if let Some(overridden) = &mut overridden {
                     overridden.add(view, (name.as_str(), &repository), &fates)?;
                 }
@@ -111,6 +115,26 @@ impl Rules {
                 .map(|number| format!("retention {} matches no existing tag", self.retention_origin(*number)).into()),
         );
         Ok((Some(removals), warnings))
+    }
+
+    /// The warning if the rules would match images in this repository, but predate [`Rules::retention_matches_digest_tags`].
+    fn kept_digest_tags(&self, view: &View, name: &str, id: RepositoryId) -> Result<Option<String>, Error> {
+        if self.retention_matches_digest_tags(name) {
+            return Ok(None);
+        }
+        let rules = self.retention_of(name);
+        let is_kept = |tag: &str| {
+            digest_in_referrers_tag(tag).is_some()
+                && rules.iter().any(|(.., set)| names(set, tag))
+                && !view.is_attachment(name, tag)
+        };
+        Ok(view.tags_with(id, "sha256-", 1, &is_kept)?.first().map(|example| {
+            format!(
+                "retention keeps all images whose tag is named after a digest, like {name}:{}, because its rules date from before \
+                 feature level {CONTENT_LEVEL}: they match these tags once you change them at that level",
+                example.name
+            )
+        }))
     }
 
     /// Warnings about single patterns in the rules of the namespace `own`, or else of the policy.
@@ -236,7 +260,7 @@ fn add(
     }
     removals.all_tags += repository.tags;
     removals.bytes = removals.bytes.saturating_add(freed(view, repository.id, &due)?);
-    let stays = |tag: &str| !going.contains(tag) && content::subject(tag).is_none();
+    let stays = |tag: &str| !going.contains(tag) && !view.is_attachment(name, tag);
     if !going.is_empty() && view.list_tags(Order::Name, repository.id, &[], 1, &stays)?.is_empty() {
         let is_now = due.iter().filter(|fate| !fate.is_untagged()).count() == going.len();
         let list = if is_now { &mut removals.emptied } else { &mut removals.emptied_later };

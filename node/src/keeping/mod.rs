@@ -34,11 +34,12 @@ pub(crate) use reasons::runs_in;
 
 use crate::metadata::{
     ByNamespace, Error, View,
+    query::RepositoryId,
     state::{holds, paths, retention_may_run},
 };
 use flotilla_proto::{
     admin::namespaces::{EACH_NAMESPACE, of_document},
-    oci::content,
+    oci::attachment,
     pattern::matches_with_classes,
     wire::metadata as wire,
 };
@@ -56,6 +57,8 @@ pub struct Rules {
     applied_mono: u64,
     /// The retention rules are the same since this version.
     retention_version: u64,
+    /// See [`Rules::retention_matches_digest_tags`].
+    matches_digest_tags: bool,
     immutable: Vec<wire::TagSet>,
     retention: Vec<wire::RetentionRule>,
     quotas: BTreeMap<String, u64>,
@@ -71,6 +74,7 @@ struct Document {
     namespace: String,
     record: wire::Namespace,
     retention_version: u64,
+    matches_digest_tags: bool,
     /// Numbers of the rules that the policy has.
     immutable_before: usize,
     retention_before: usize,
@@ -131,10 +135,10 @@ fn matches_any(patterns: &[String], name: &str) -> bool {
     patterns.iter().any(|pattern| matches_with_classes(pattern, name))
 }
 
-/// True if a rule names the tag. None names those of cosign, or a list of referrers (`sha256-<hex>`): a second signature moves
-/// them, and they are no builds for `last` to count.
+/// True if the patterns of a rule match the tag. Callers leave out attachments: a second signature moves their tag, and they are no
+/// builds for `last` to count.
 fn names(set: &wire::TagSet, tag: &str) -> bool {
-    is_among(tag, &set.tags, &set.except) && content::subject(tag).is_none()
+    is_among(tag, &set.tags, &set.except)
 }
 
 impl Rules {
@@ -150,6 +154,7 @@ impl Rules {
             version: policy.version,
             applied_mono,
             retention_version,
+            matches_digest_tags: policy.retention_matches_digest_tags,
             immutable,
             retention,
             quotas,
@@ -181,6 +186,7 @@ impl Rules {
             namespace: namespace.to_owned(),
             record,
             retention_version: document.retention_version,
+            matches_digest_tags: document.retention_matches_digest_tags,
             immutable_before: self.immutable.len(),
             retention_before: self.retention.len(),
         });
@@ -248,9 +254,27 @@ impl Rules {
         self.guarded_version
     }
 
-    /// Number of the first rule that makes a tag immutable, from 1.
-    pub fn immutable(&self, repository: &str, tag: &str) -> Option<usize> {
-        self.immutable.iter().position(|set| set.has_repository(repository) && names(set, tag)).map(|at| at + 1)
+    /// Number of the first rule that makes a tag immutable, from 1. Attachments are never immutable.
+    pub fn immutable(&self, view: &View, repository: &str, tag: &str) -> Option<usize> {
+        let position = self.immutable.iter().position(|set| set.has_repository(repository) && names(set, tag))?;
+        (!view.is_attachment(repository, tag)).then_some(position + 1)
+    }
+
+    /// False if a retention rule for the repository dates from before feature level 8. Such rules kept every tag that is named after
+    /// a digest, and nobody has seen a plan that deletes these images.
+    fn retention_matches_digest_tags(&self, repository: &str) -> bool {
+        self.retention_of(repository).iter().all(|(number, ..)| match &self.document {
+            Some(document) if *number > document.retention_before => document.matches_digest_tags,
+            Some(_) | None => self.matches_digest_tags,
+        })
+    }
+
+    /// True if retention leaves the tag alone, whatever its patterns match.
+    fn retention_ignores(&self, view: &View, repository: &str, id: RepositoryId, tag: &str) -> Result<bool, Error> {
+        if attachment::named_after(tag).is_none() {
+            return Ok(false);
+        }
+        Ok(!self.retention_matches_digest_tags(repository) || view.subject_of_tag(id, tag)?.is_some())
     }
 
     /// Limits in bytes by their namespaces.

@@ -25,6 +25,9 @@ pub(super) fn explain(hold: &Hold, mono: u64) -> String {
             format!("it is a replica by the replication rule {rule}, so its home decides how long it stays")
         }
         Hold::Adoption => "registry:2 has it, too, so it stays until flotillactl adopt commit".to_owned(),
+        Hold::SubjectElsewhere => {
+            "it is attached to an image in another repository, and stays as long as that".to_owned()
+        }
         Hold::Pulled(_) => format!("it is in use, and stays for another {}, or longer if it is pulled", left()),
         Hold::Undo(_) => format!("it is kept for a rollback or an undo for at least {}", left()),
         Hold::Restored(_) => format!("its repository was restored, so it stays for at least {}", left()),
@@ -77,7 +80,9 @@ impl Rules {
             kept.extend(fates.iter().map(|fate| (fate.tag.name.clone(), fate.describe(self, mono))));
         }
         for tag in tags.iter().filter(|_| !repository.cached) {
-            let Some(rule) = self.immutable(name, tag).map(|number| self.immutable_origin(number)) else { continue };
+            let Some(rule) = self.immutable(view, name, tag).map(|number| self.immutable_origin(number)) else {
+                continue;
+            };
             let reason = format!("immutable {rule} forbids moving or deleting it");
             kept.insert((*tag).to_owned(), Kept { immutable: true, until: None, reason });
         }

@@ -223,7 +223,7 @@ impl Desk {
         let trial = self.metadata.view()?.try_collection(untagged, 1)?;
         let limit = u32::try_from(WORK_MAX).unwrap_or(u32::MAX);
         let swept = self.change(wire::SweepManifests { limit, untagged }).await?;
-        let collected = self.change(wire::Collect { limit, links: Vec::new() }).await?;
+        let collected = crate::gc::collect_links(&*self.metadata, limit).await?;
         let view = self.metadata.view()?;
         let mut round = Collected {
             links: collected.links,

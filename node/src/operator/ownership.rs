@@ -157,7 +157,7 @@ fn ensure_deletable(registry: &Registry, view: &View, repository: &wire::Reposit
     // The document's own rules end with the namespace.
     let rules = registry.policy_rules(view)?;
     let id = view.repository(&repository_name(name)?)?.context("a listed repository has no record")?.id;
-    let immutable = view.list_tags(Order::Name, id, &[], 1, &|tag| rules.immutable(name, tag).is_some())?;
+    let immutable = view.list_tags(Order::Name, id, &[], 1, &|tag| rules.immutable(view, name, tag).is_some())?;
     if let Some(tag) = immutable.first() {
         bail!(Refused(format!(
             "the policy makes {name}:{} immutable, so nothing was deleted: change its `immutable` first",

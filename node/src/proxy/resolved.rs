@@ -80,7 +80,7 @@ impl Proxy {
         tag: &Tag,
         to: &Digest,
     ) -> Result<bool, metadata::Error> {
-        let Some(age) = self.0.config.min_age.filter(|_| !tag.as_str().starts_with("sha256-")) else {
+        let Some(age) = self.0.config.min_age.filter(|_| !view.is_attachment(name.as_str(), tag.as_str())) else {
             return Ok(false);
         };
         let Some(id) = view.repository(name)?.map(|repository| repository.id) else { return Ok(false) };

@@ -31,6 +31,13 @@ pub enum Error {
     /// The manifest references blobs or manifests that the repository does not hold.
     #[error("the manifest references {} blobs or manifests that the repository does not hold", .0.len())]
     ManifestBlobUnknown(Vec<Digest>),
+    /// The index lists manifests that the repository does not hold, and the registry accepts only complete indexes.
+    #[error(
+        "the index lists {} manifests that the repository does not hold: push them first, or set \
+         validation.manifests.indexes.platforms to none to accept indexes with missing platforms",
+        .0.len()
+    )]
+    PlatformsUnknown(Vec<Digest>),
     /// The operator does not allow the URL of a layer.
     #[error("the layer URL {0:?} is not allowed")]
     LayerUrl(String),

@@ -55,7 +55,8 @@ impl Registry {
                 Err(Some(Reason::Quota(exceeded))) => return Err(self.no_room(exceeded).await),
                 // If the tag may be changed, it was set after the guard was made.
                 Err(Some(Reason::Tag(tag))) => {
-                    check_tag(&*self.rules(&self.0.metadata.view()?, grant.repository().as_str())?, grant, &tag)?
+                    let view = self.0.metadata.view()?;
+                    check_tag(&view, &*self.rules(&view, grant.repository().as_str())?, grant, &tag)?;
                 }
                 Err(None) => self.check_fence(grant, matches!(effect, Effect::Push(_)))?,
             }
@@ -70,7 +71,7 @@ impl Registry {
         let Some(repository) = view.repository(grant.repository())? else { return Ok(false) };
         let moves = view.tag(repository.id, tag)?.is_some_and(|target| target.digest != digest);
         if moves {
-            check_tag(&*self.rules(&view, grant.repository().as_str())?, grant, tag.as_str())?;
+            check_tag(&view, &*self.rules(&view, grant.repository().as_str())?, grant, tag.as_str())?;
         }
         Ok(moves)
     }
@@ -103,7 +104,7 @@ impl Registry {
         match (effect, repository.map(|repository| repository.id)) {
             (Effect::Push(tags), id) => {
                 tags.iter().try_for_each(|tag| check_right(grant, tag))?;
-                guard.free = tags.iter().filter(|tag| rules.immutable(name, tag).is_none()).cloned().collect();
+                guard.free = tags.iter().filter(|tag| rules.immutable(&view, name, tag).is_none()).cloned().collect();
                 if !is_copy_from_home(&view, grant)? {
                     guard.quotas = rules.quotas_of(name);
                 }
@@ -115,23 +116,23 @@ impl Registry {
             }
             (Effect::Undelete, _) if grant.is_for_client() => guard.quotas = rules.quotas_of(name),
             (Effect::DeleteTag(tag), _) => {
-                guard.free.extend(check_tag(deleting, grant, tag).ok().map(|()| tag.to_owned()))
+                guard.free.extend(check_tag(&view, deleting, grant, tag).ok().map(|()| tag.to_owned()))
             }
             (Effect::DeleteManifest(digest), Some(id)) => {
                 // All tags are checked, so that a refused delete removes none.
                 let mut last = None;
                 loop {
                     let tags = view.tags_of(id, &digest, last.as_ref(), TAGS_DELETED_MAX as usize)?;
-                    tags.iter().try_for_each(|tag| check_tag(deleting, grant, tag.as_str()))?;
+                    tags.iter().try_for_each(|tag| check_tag(&view, deleting, grant, tag.as_str()))?;
                     guard.free.extend(tags.iter().filter(|_| last.is_none()).map(ToString::to_string));
                     let Some(tag) = tags.last() else { break };
                     last = Some(tag.clone());
                 }
             }
             (Effect::DeleteRepository, id) => {
-                let is_fixed = |tag: &str| check_tag(deleting, grant, tag).is_err();
+                let is_fixed = |tag: &str| check_tag(&view, deleting, grant, tag).is_err();
                 let fixed = id.map(|id| view.list_tags(Order::Name, id, &[], 1, &is_fixed)).transpose()?;
-                fixed.iter().flatten().try_for_each(|tag| check_tag(deleting, grant, &tag.name))?;
+                fixed.iter().flatten().try_for_each(|tag| check_tag(&view, deleting, grant, &tag.name))?;
                 guard.tag_writes = view.cluster()?.keeping.map(|keeping| keeping.tag_writes);
             }
             (Effect::Undelete, _) | (Effect::DeleteManifest(_), None) => {}
@@ -184,10 +185,10 @@ fn check_right<K>(grant: &Grant<K>, tag: &str) -> Result<(), Error> {
 }
 
 /// Fails if the tag may not be moved or deleted.
-fn check_tag<K>(rules: &Rules, grant: &Grant<K>, tag: &str) -> Result<(), Error> {
+fn check_tag<K>(view: &View, rules: &Rules, grant: &Grant<K>, tag: &str) -> Result<(), Error> {
     check_right(grant, tag)?;
     let name = grant.repository();
-    let Some(rule) = rules.immutable(name.as_str(), tag) else { return Ok(()) };
+    let Some(rule) = rules.immutable(view, name.as_str(), tag) else { return Ok(()) };
     let rule = rules.immutable_origin(rule);
     let document = if rule.namespace.is_none() { " of the policy" } else { "" };
     Err(Error::Forbidden(format!(

@@ -7,7 +7,7 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_proto::metadata::changes::{DeleteManifestOutcome, PutOutcome, TouchManifestOutcome};
-use flotilla_proto::metadata::{REPLICATION_LEVEL, TAGS_DELETED_MAX};
+use flotilla_proto::metadata::{CONTENT_LEVEL, REPLICATION_LEVEL, TAGS_DELETED_MAX};
 use flotilla_proto::oci::{self, Algorithm, Digest, Reference, RepositoryName, Tag, cosign};
 use flotilla_proto::wire::metadata as wire;
 use regex_lite::Regex;
@@ -53,7 +53,8 @@ pub struct NewManifest<'a> {
     pub pushed: Option<u64>,
 }
 
-/// Returns true if a write may proceed. The argument is the digest to which its reference currently resolves.
+/// Returns true if a write may proceed. The argument is the digest to which its reference currently resolves; for a push by
+/// digest with one tag, that of the tag.
 pub type Condition<'a> = &'a (dyn Fn(Option<&Digest>) -> bool + Send + Sync);
 
 /// A manifest that was put.
@@ -172,6 +173,11 @@ impl Registry {
         }
     }
 
+    /// True if an index may list manifests that its repository does not have.
+    pub(crate) fn accepts_sparse_indexes(&self) -> bool {
+        self.0.settings.sparse_indexes
+    }
+
     /// Stores a manifest and its tags in one atomic step.
     pub async fn put_manifest(&self, grant: &Grant<Push>, new: NewManifest<'_>) -> Result<ManifestPut, Error> {
         self.put_manifest_with_gaps(grant, new, false).await
@@ -202,23 +208,26 @@ impl Registry {
             return Err(Error::LayerUrl(url.clone()));
         }
 
+        // Only a push by digest can tag a manifest that has a SHA-512, so its condition must be able to protect the tag.
+        let conditioned = match tags.as_slice() {
+            [tag] if own_tag.is_none() => Reference::Tag(tag.clone()),
+            _ => reference.clone(),
+        };
         let tags: BTreeSet<String> = own_tag.into_iter().chain(&tags).map(ToString::to_string).collect();
         let subject = manifest.subject.as_ref().map(|subject| subject.digest);
         // Some clients push layers that can be stored elsewhere. Those are references as well.
         let mut pushed = self.held(name, &manifest.elsewhere).await?;
         let elsewhere = manifest.elsewhere.len() - pushed.len();
-        let pushed_wall = match pushed_wall {
-            Some(wall) => (self.0.metadata.view()?.cluster()?.feature_level >= REPLICATION_LEVEL).then_some(wall),
-            None => None,
-        };
+        let level = self.0.metadata.view()?.cluster()?.feature_level;
         let command = wire::PutManifest {
             tags: tags.into_iter().collect(),
-            allow_missing_children: allows_gaps || self.0.settings.sparse_indexes,
-            pushed_wall,
+            allow_missing_children: allows_gaps || self.accepts_sparse_indexes(),
+            pushed_wall: pushed_wall.filter(|_| level >= REPLICATION_LEVEL),
+            foreign_layers: foreign_layers(&manifest, level),
             ..put_command(name, digest, &manifest, body)
         };
         for _ in 0..CONDITION_ATTEMPTS {
-            let expect = self.expect(name, reference, condition).await?;
+            let expect = self.expect(name, &conditioned, condition).await?;
             let blobs = [command.blobs.as_slice(), &pushed].concat();
             let put =
                 |guard| wire::PutManifest { expect: expect.clone(), blobs: blobs.clone(), guard, ..command.clone() };
@@ -233,9 +242,12 @@ impl Registry {
                     pushed.clear(); // one was deleted meanwhile
                 }
                 PutOutcome::ManifestRejected(missing) => {
-                    let missing = missing.missing_blobs.iter().chain(&missing.missing_children);
-                    let missing = missing.filter_map(|digest| Digest::from_bytes(digest)).collect();
-                    return Err(Error::ManifestBlobUnknown(missing));
+                    let all = missing.missing_blobs.iter().chain(&missing.missing_children);
+                    let digests = all.filter_map(|digest| Digest::from_bytes(digest)).collect();
+                    return Err(match missing.missing_blobs.is_empty() {
+                        true => Error::PlatformsUnknown(digests),
+                        false => Error::ManifestBlobUnknown(digests),
+                    });
                 }
                 // The manifest has more descriptors than a command may have. All other fields are known to be valid.
                 PutOutcome::Unsupported(_) => return Err(oci::ManifestError::TooManyDescriptors.into()),
@@ -397,6 +409,11 @@ pub(crate) fn put_command(
         new_repository_id: new_id(),
         ..wire::PutManifest::default()
     }
+}
+
+/// The `foreign_layers` of the command that stores a manifest at this feature level.
+pub(crate) fn foreign_layers(manifest: &oci::Manifest, level: u32) -> Vec<Bytes> {
+    manifest.foreign_layers().filter(|_| level >= CONTENT_LEVEL).map(|digest| digest.to_bytes().into()).collect()
 }
 
 /// Digests in their stored form. The descriptors are already sorted by digest, without duplicates.

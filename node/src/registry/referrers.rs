@@ -5,7 +5,7 @@ use super::{Error, Registry, Served, read::Read};
 use crate::auth::{Grant, Pull};
 use crate::metadata::View;
 use crate::metadata::query::RepositoryId;
-use flotilla_proto::oci::{Digest, Manifest, Tag};
+use flotilla_proto::oci::{Digest, Manifest, attachment};
 use flotilla_proto::wire::metadata as wire;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,8 +18,6 @@ const EXAMINED_BYTES_MAX: usize = 8 << 20;
 const PAGE_BYTES_MAX: usize = 3 << 20;
 /// Number of digests read from the index at a time.
 const BATCH: usize = 100;
-/// Maximum number of hex characters of a digest in its fallback tag.
-const FALLBACK_HEX_MAX: usize = 64;
 
 /// A manifest that refers to another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,11 +138,15 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Manifests of the index under the fallback tag; empty if the tag does not exist or is not an index.
+    /// Manifests of the index under the fallback tag; empty if the tag does not exist or belongs to an image.
     fn fallback(&self) -> Result<BTreeSet<Digest>, Error> {
-        let tag: Option<Tag> = fallback_tag(self.subject).parse().ok();
-        let Some(tag) = tag else { return Ok(BTreeSet::new()) };
+        let tag = attachment::referrers_tag(self.subject);
         let Some(tagged) = self.view.tag(self.repository, &tag)? else { return Ok(BTreeSet::new()) };
+        let body = self.view.manifest_body(self.repository, &tagged.digest)?.unwrap_or_default();
+        if !(attachment::Target { digest: tagged.digest, body: &body }).lists_referrers_of(self.subject) {
+            return Ok(BTreeSet::new());
+        }
+
         let index = self.view.manifest(self.repository, &tagged.digest)?;
         let children = index.map(|index| index.children).unwrap_or_default();
         Ok(children.iter().filter_map(|digest| Digest::from_bytes(digest)).collect())
@@ -161,12 +163,6 @@ impl Walk<'_> {
         batch.extend(self.listed.iter().filter(is_next));
         Ok(Some(batch).filter(|batch| !batch.is_empty()))
     }
-}
-
-/// `<algorithm>-<hex>`, the hex cut to 64 characters (referrers tag schema).
-fn fallback_tag(subject: &Digest) -> String {
-    let hex = subject.hex();
-    format!("{}-{}", subject.algorithm(), &hex[..hex.len().min(FALLBACK_HEX_MAX)])
 }
 
 /// True if the manifest names this subject, or none (then a client listed it under the fallback tag).

@@ -3,7 +3,7 @@ use super::{
     Condition, Error, Page, Registry, Served, catalog::SHORT_MAX, guards::Effect, read::Read, uploads::new_id,
 };
 use crate::auth::{Delete, Grant, Pull, Push};
-use crate::metadata;
+use crate::metadata::{self, state::required_blobs};
 use flotilla_proto::metadata::changes::{DeleteTagOutcome, PutOutcome};
 use flotilla_proto::oci::{Digest, Reference, Tag};
 use flotilla_proto::wire::metadata as wire;
@@ -86,13 +86,15 @@ impl Registry {
             Error::Conflict(format!("{name}@{to} was deleted, or is missing a layer: {next}"))
         };
         let (manifest, body) = view.manifest(id, &to)?.zip(view.manifest_body(id, &to)?).ok_or_else(gone)?;
-        let wire::Manifest { media_type, blobs, children, subject, artifact_type, .. } = manifest;
+        let blobs = required_blobs(&manifest);
+        let wire::Manifest { media_type, foreign_layers, children, subject, artifact_type, .. } = manifest;
         let command = wire::PutManifest {
             repository: name.to_string(),
             digest: to.to_bytes().into(),
             media_type,
             body,
             blobs,
+            foreign_layers,
             children,
             subject,
             artifact_type,

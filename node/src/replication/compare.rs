@@ -1,7 +1,7 @@
 //! The comparison of a repository between two Flotilla clusters, by their inventories.
 
 use super::{
-    decision::{Action, Case, subject_of},
+    decision::{Action, Case, Newer, subject_of},
     link::Place,
     sync::{Pair, digest_of},
 };
@@ -73,14 +73,16 @@ fn chosen(rule: &ReplicationRule, source: &Items) -> BTreeSet<Reference> {
     }
     let mut attachments = BTreeMap::<Reference, Vec<Reference>>::new();
     let mut tags = Vec::new();
+    let mut open = Vec::new();
     for (reference, item) in source {
-        match (subject_of(reference, item), reference) {
+        match (subject_of(reference, item).filter(|image| has(source, *image)), reference) {
             (Some(image), _) => attachments.entry(Reference::Digest(image)).or_default().push(reference.clone()),
             (None, Reference::Tag(tag)) => tags.push(tag),
+            (None, _) if rule.selects_detached_referrer(reference, item) => open.push(reference.clone()),
             (None, Reference::Digest(_)) => {}
         }
     }
-    let mut open: Vec<_> = rule.choose(tags).into_iter().cloned().map(Reference::Tag).collect();
+    open.extend(rule.choose(tags).into_iter().cloned().map(Reference::Tag));
     let mut chosen = BTreeSet::new();
     while let Some(reference) = open.pop() {
         if let Some(item) = source.get(&reference)
@@ -91,6 +93,36 @@ fn chosen(rule: &ReplicationRule, source: &Items) -> BTreeSet<Reference> {
         }
     }
     chosen
+}
+
+/// The copies that a comparison has found necessary.
+#[derive(Default)]
+struct Copies {
+    /// For each copy, the manifests that it brings to the target: the image of a tag, or the entries of an index.
+    parts: BTreeMap<Reference, Vec<Reference>>,
+    /// The attachments of the images that the target lacks.
+    attachments: BTreeMap<Reference, Vec<Reference>>,
+}
+
+impl Copies {
+    fn brought_by<'a>(&'a self, copy: &Reference) -> impl Iterator<Item = &'a Reference> + use<'a> {
+        self.parts.get(copy).into_iter().chain(self.attachments.get(copy)).flatten()
+    }
+
+    /// The items that need no task of their own, because they come with another copy or wait for an image that is not copied.
+    /// Items that only bring each other, like an index and a subject that it lists, keep their tasks.
+    fn without_own_task(&self) -> BTreeSet<&Reference> {
+        let brought: BTreeSet<&Reference> = self.parts.values().chain(self.attachments.values()).flatten().collect();
+        let own_tasks = self.parts.keys().filter(|copy| !brought.contains(copy));
+        let images_not_copied = self.attachments.keys().filter(|image| !self.parts.contains_key(image));
+
+        let mut open: Vec<&Reference> = own_tasks.chain(images_not_copied).collect();
+        let mut included = BTreeSet::new();
+        while let Some(copy) = open.pop() {
+            open.extend(self.brought_by(copy).filter(|item| included.insert(*item)));
+        }
+        included
+    }
 }
 
 /// Adds the removals of those references that a side lacks.
@@ -125,8 +157,7 @@ impl Pair<'_> {
 
         let mut differences = Differences::new();
         let mut marks = Vec::new();
-        // Manifests that come with the copy of a tag, an index or their subject.
-        let mut included = BTreeSet::new();
+        let mut copies = Copies::default();
         for (reference, target) in &targets {
             let Some(source) = sources.get(reference) else { continue };
             let subject = subject_of(reference, if source.content.is_some() { source } else { target });
@@ -136,7 +167,7 @@ impl Pair<'_> {
                 Reference::Tag(tag) => subject.is_some() || rule.has_tag(tag.as_str()),
                 Reference::Digest(_) => true,
             };
-            let case = Case { terms, reference, source, target, has_image, is_confirmed: false };
+            let case = Case { terms, reference, source, target, has_image, newer: Newer::Source, is_confirmed: false };
             let action = if is_meant { case.decide() } else { Action::Nothing };
             if let Some(content) = &target.content {
                 let waits_for_limit = action == Action::Remove;
@@ -152,12 +183,14 @@ impl Pair<'_> {
                 }
             }
             if action == Action::Copy {
-                match reference {
-                    Reference::Tag(_) => included.extend(digest_of(source).ok()),
-                    Reference::Digest(_) => included.extend(needs(source)),
-                }
-                if has_image && subject.is_some_and(|image| !has(&targets, image)) {
-                    continue;
+                let parts: Vec<Digest> = match reference {
+                    Reference::Tag(_) => digest_of(source).into_iter().collect(),
+                    Reference::Digest(_) => needs(source).collect(),
+                };
+                let absent = parts.into_iter().filter(|part| !has(&targets, *part)).map(Reference::Digest);
+                copies.parts.insert(reference.clone(), absent.collect());
+                if let Some(image) = subject.filter(|image| has_image && !has(&targets, *image)) {
+                    copies.attachments.entry(Reference::Digest(image)).or_default().push(reference.clone());
                 }
             }
             let deleted_wall = source.tombstone.as_ref().map(|removal| removal.at_wall);
@@ -168,7 +201,8 @@ impl Pair<'_> {
                 differences.push((reference.clone(), task));
             }
         }
-        differences.retain(|(reference, _)| !matches!(reference, Reference::Digest(digest) if included.contains(digest) && !has(&targets, *digest)));
+        let included = copies.without_own_task();
+        differences.retain(|(reference, _)| !included.contains(reference));
         self.mark(&marks).await?;
         Ok(differences)
     }

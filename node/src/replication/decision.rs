@@ -1,12 +1,13 @@
 //! The decision about one tag or manifest, from what the source and the target have and have removed. No I/O.
 
 use flotilla_proto::{
-    oci::{Digest, Reference, content, cosign},
+    oci::{Digest, Reference, attachment, cosign},
     wire::{
         metadata::Tombstone,
         site::{Content, Item},
     },
 };
+use std::collections::HashSet;
 
 pub(super) const SURPLUS: &str = crate::frozen_text::released::SURPLUS_TAG;
 pub(super) const SURPLUS_IMAGE: &str = "only the target has this image";
@@ -15,6 +16,8 @@ pub(super) const SURPLUS_SIGNATURE: &str =
 pub(super) const IN_USE: &str = "the source has removed it, but it is in use at the target";
 pub(super) const KEPT: &str = "the target has this tag with another digest, and `overwrite` is off";
 pub(super) const NEWER: &str = "the target's tag was set later than the source's";
+pub(super) const UNKNOWN_ORDER: &str =
+    "the target's tag is not the one that this rule last wrote there, and may be newer";
 pub(super) const RESTORED: &str = "the source was restored since it set this tag, so the target's may be newer";
 pub(super) const REMOVED: &str = "it was removed at the target, and the source does not know of that";
 pub(super) const OTHER_REMOVED: &str = "the source has removed this tag, but the target's points to another image";
@@ -45,6 +48,15 @@ pub(super) struct Terms {
     pub(super) restored_wall: u64,
 }
 
+/// The side that has changed a tag last. It only counts if a foreign registry does not tell the push time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Newer {
+    /// Also if there is no conflict.
+    Source,
+    Target,
+    Unknown,
+}
+
 pub(super) struct Case<'a> {
     pub(super) terms: Terms,
     pub(super) reference: &'a Reference,
@@ -52,6 +64,7 @@ pub(super) struct Case<'a> {
     pub(super) target: &'a Item,
     /// True if the target's item is attached to an image that the source has.
     pub(super) has_image: bool,
+    pub(super) newer: Newer,
     /// True if an operator wants the source's state.
     pub(super) is_confirmed: bool,
 }
@@ -85,12 +98,22 @@ pub(super) fn is_too_many(deletions: u64, tags: u64) -> bool {
     deletions > FREE_DELETES && deletions * 10 > tags
 }
 
-/// The image that a tag or manifest is attached to.
+/// The image that a tag or manifest is attached to. For a tag, `is_image` has what [`attachment::subject`] found at the item's site;
+/// an absent tag is judged by its name.
 pub(super) fn subject_of(reference: &Reference, item: &Item) -> Option<Digest> {
     match reference {
-        Reference::Tag(tag) => content::subject(tag.as_str()),
+        Reference::Tag(_) if item.content.as_ref().is_some_and(|content| content.is_image) => None,
+        // A site of the previous release does not set `is_image`.
+        Reference::Tag(tag) => attachment::named_after(tag.as_str())
+            .filter(|image| item.content.as_ref().is_none_or(|content| content.digest != image.to_bytes())),
         Reference::Digest(_) => Digest::from_bytes(item.content.as_ref()?.subject.as_ref()?),
     }
+}
+
+/// True if the source has a foreign layer of a manifest that the target lacks.
+fn lacks_foreign_layer(source: &Content, target: &Content) -> bool {
+    let stored: HashSet<_> = source.foreign_layers.iter().filter(|it| it.is_stored).map(|it| &it.digest).collect();
+    target.foreign_layers.iter().any(|layer| !layer.is_stored && stored.contains(&layer.digest))
 }
 
 /// True if a side that has the item has seen this removal, so that the item has come back after it.
@@ -115,6 +138,14 @@ impl Case<'_> {
                 _ if cosign::subject(tag.as_str()).is_some() && !self.is_standby() => Action::Merge,
                 action => action,
             },
+        }
+    }
+
+    /// True if the target lacks content that a copy should have brought. An older push time does not count.
+    pub(super) fn differs_after_copy(&self) -> bool {
+        match (&self.source.content, &self.target.content, self.reference) {
+            (Some(source), Some(target), Reference::Tag(_)) => source.digest != target.digest,
+            _ => self.decide() == Action::Copy,
         }
     }
 
@@ -144,7 +175,11 @@ impl Case<'_> {
             _ if self.is_confirmed => Action::Copy,
             (Some(source), Some(target)) if target > source => Action::Hold(NEWER),
             (Some(source), None) if source <= self.terms.restored_wall => Action::Hold(RESTORED),
-            _ => Action::Copy,
+            _ => match self.newer {
+                Newer::Source => Action::Copy,
+                Newer::Target => Action::Hold(NEWER),
+                Newer::Unknown => Action::Hold(UNKNOWN_ORDER),
+            },
         }
     }
 
@@ -165,6 +200,7 @@ impl Case<'_> {
     fn common_manifest(&self, source: &Content, target: &Content) -> Action {
         match (source.scan, target.scan) {
             _ if target.damaged && !source.damaged => Action::Copy,
+            _ if lacks_foreign_layer(source, target) && !source.damaged => Action::Copy,
             _ if source.damaged && self.terms.repairs_source => Action::Repair,
             (source, target) if source == target || !self.terms.scans => Action::Nothing,
             (Some(source), Some(target)) if !self.is_standby() && source.database_wall < target.database_wall => {
@@ -215,6 +251,7 @@ impl Case<'_> {
                     Action::Hold(OTHER_REMOVED)
                 }
             }
+            Some(_) if self.newer != Newer::Source => Action::Report(OTHER_REMOVED),
             Some(_) if self.has_image => Action::Withdraw,
             None if self.has_image && !self.is_standby() => Action::Report(SURPLUS_SIGNATURE),
             None if self.has_image && self.is_confirmed => Action::Withdraw,

@@ -20,7 +20,7 @@ use std::collections::HashSet;
 
 impl Pair<'_> {
     /// True if this rule has made the item here, and nobody has pushed it since.
-    fn is_own_copy(&self, reference: &Reference) -> Result<bool, Error> {
+    pub(super) fn is_own_copy(&self, reference: &Reference) -> Result<bool, Error> {
         let view = self.course.link.sites.registry().metadata().view().map_err(failed)?;
         let Some(repository) = view.repository(&self.target.name).map_err(failed)? else { return Ok(false) };
         let author = match reference {

@@ -1,26 +1,26 @@
-//! The comparison with a foreign registry, tag by tag. It only reads.
+//! The comparison with a foreign registry, tag by tag. It changes no image, and records the tags that are equal.
 //!
 //! A full sync runs every `interval`, when the rule is new or changed, after a restore of this cluster, and when events
 //! were dropped before the rule read them.
 
 use super::{
     compare::{Differences, task_for},
-    decision::{Action, SURPLUS, SURPLUS_SIGNATURE},
+    decision::{Action, SURPLUS, SURPLUS_SIGNATURE, subject_of},
     link::{Course, Metadata, Place},
     local::{self, failed},
     sync::{Pair, digest_of},
+    synced_tags::as_seen,
 };
 use flotilla_client::transfer::{Error, Source as _};
 use flotilla_proto::{
     oci::{
         Digest, Reference, RepositoryName, Tag,
-        content::{referrers_subject, subject},
-        platform,
+        attachment::{digest_in_referrers_tag, named_after},
     },
     wire::metadata as wire,
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use tokio::task::spawn_blocking;
 
 /// Number of tags of a repository that are compared at once.
@@ -85,23 +85,30 @@ impl Pair<'_> {
     /// `task` has the time at which the source has deleted the repository, and an operator's wish to fetch removed tags again.
     pub(super) async fn compare_foreign(&self, task: &wire::Task) -> Result<Differences, Error> {
         let rule = self.course.rule();
+        let recorded = self.recorded_tags()?;
         let target = &self.target.tags().await?.unwrap_or_default();
         let source = self.source.tags().await?;
         if source.is_none() && rule.named_repositories().contains(&self.target.name) {
             return Err(Error::Missing(format!("the repository {}", self.source.name)));
         }
         let source = source.unwrap_or_default();
+        // The tags that may be attachments come after the images.
+        let (named_after_digests, others): (Vec<&Tag>, Vec<&Tag>) =
+            source.iter().partition(|tag| named_after(tag.as_str()).is_some());
+        let tags: Vec<Tag> = rule.choose(others).into_iter().chain(named_after_digests).cloned().collect();
         // Without the API, a new referrer shows as a new fallback tag.
-        let lists_referrers = self.source.lists_referrers(rule.choose(&source).first().copied()).await?;
-        let attached = source.iter().filter(|tag| subject(tag.as_str()).is_some());
-        let tags: Vec<Tag> = rule.choose(&source).into_iter().chain(attached).cloned().collect();
+        let lists_referrers = self.source.lists_referrers(tags.iter().find(|tag| rule.selects(tag.as_str()))).await?;
         let confirmed = task.confirmed && !self.course.is_push;
         let artifacts = self.harbor_artifacts().await?;
         let times = &self.source_times(&artifacts).await?;
         let compared = stream::iter((0..).zip(tags)).map(move |(rank, tag): (u64, Tag)| async move {
             let mut found = Differences::new();
+            let mut equal = None;
             let differs = match self.differs(&tag, target.contains(&tag), confirmed).await {
-                Ok(Tagged::Current(digest)) => self.lacks_parts(digest, lists_referrers, &mut found).await,
+                Ok(Tagged::Current(digest, synced)) => {
+                    equal = synced.map(|synced| (tag.clone(), synced));
+                    self.lacks_parts(digest, lists_referrers, &mut found).await
+                }
                 tagged => tagged.map(|tagged| tagged == Tagged::Differs),
             };
             // The job for this tag reports a lasting error, and the other tags go on.
@@ -109,12 +116,24 @@ impl Pair<'_> {
                 let task = wire::Task { confirmed, ..times.task_for(&tag, rank) };
                 found.push((Reference::Tag(tag), task));
             }
-            Ok::<_, Error>(found)
+            Ok::<_, Error>((found, equal))
         });
-        let mut differences: Differences = compared.buffered(PARALLEL).try_concat().await?;
+        let mut compared = compared.buffered(PARALLEL);
+        let mut differences = Differences::new();
+        let mut equal_tags = BTreeMap::new();
+        while let Some((found, equal)) = compared.try_next().await? {
+            differences.extend(found);
+            equal_tags.extend(equal);
+        }
+        self.record_comparison(equal_tags, target, &recorded).await?;
+
         for tag in target.difference(&source) {
             let reference = Reference::Tag(tag.clone());
-            let is_attachment = subject(tag.as_str()).is_some();
+            let may_be_list = digest_in_referrers_tag(tag.as_str()).is_some();
+            let is_attachment = match may_be_list && rule.has_tag(tag.as_str()) {
+                true => subject_of(&reference, &self.target.item(&reference).await?.0).is_some(),
+                false => named_after(tag.as_str()).is_some(),
+            };
             if (is_attachment || rule.has_tag(tag.as_str()))
                 && let Some(deletion) = self.deletion_of(&reference).await?
             {
@@ -122,19 +141,20 @@ impl Pair<'_> {
                 continue;
             }
             // A target without the referrers API has fallback tags that the source never had.
-            if referrers_subject(tag.as_str()).is_some() {
+            if may_be_list && is_attachment {
                 continue;
             }
 
-            let action = match subject(tag.as_str()) {
-                _ if rule.has_tag(tag.as_str()) && rule.deletes && task.deleted_wall.is_some() => Action::Remove,
-                Some(_) => Action::Report(SURPLUS_SIGNATURE),
-                None if rule.has_tag(tag.as_str()) => Action::Report(SURPLUS),
-                None => Action::Nothing,
+            let action = match rule.has_tag(tag.as_str()) {
+                true if rule.deletes && task.deleted_wall.is_some() => Action::Remove,
+                _ if is_attachment => Action::Report(SURPLUS_SIGNATURE),
+                true => Action::Report(SURPLUS),
+                false => Action::Nothing,
             };
             differences.extend(task_for(action, task.deleted_wall).map(|task| (reference, task)));
         }
 
+        differences.extend(self.missing_detached_referrers().await?);
         differences.extend(self.missing_images(&artifacts, confirmed).await?);
         let listed = artifacts.iter().filter_map(|artifact| artifact.digest.parse().ok()).collect();
         differences.extend(self.deleted_images(&listed).await?);
@@ -151,13 +171,62 @@ impl Pair<'_> {
         }
         let facts = self.facts(&reference, None).await?;
         Ok(match self.case(&reference, &facts, is_confirmed).decide() {
-            Action::Nothing => digest_of(&facts.target).map_or(Tagged::AtRest, Tagged::Current),
+            Action::Nothing => {
+                let synced = as_seen(&facts).filter(|_| subject_of(&reference, &facts.source).is_none());
+                digest_of(&facts.target).map_or(Tagged::AtRest, |digest| Tagged::Current(digest, synced))
+            }
             Action::Merge if self.is_merged(&facts).await? => Tagged::AtRest,
             _ => Tagged::Differs,
         })
     }
 
-    /// True if the target lacks a referrer or a platform. Adds the referrers that only a mirror has to `found`. Only manifests of
+    /// The tasks for the untagged referrers whose subject is in another repository. A foreign source cannot list these.
+    async fn missing_detached_referrers(&self) -> Result<Differences, Error> {
+        let mut missing = Differences::new();
+        if !self.course.is_push {
+            return Ok(missing);
+        }
+        for item in self.source.inventory(&[]).await?.items {
+            let Ok(digest) = item.reference.parse::<Digest>() else { continue };
+            let reference = Reference::Digest(digest);
+            if self.course.rule().selects_detached_referrer(&reference, &item) && !self.target.has(digest).await? {
+                missing.extend(task_for(Action::Copy, None).map(|task| (reference, task)));
+            }
+        }
+        Ok(missing)
+    }
+
+    /// True if the target lacks a platform or a foreign layer that the source has. Both can be pushed after their image.
+    async fn lacks_content(&self, image: Digest) -> Result<bool, Error> {
+        let route = self.source.route_to(&self.target);
+        let here = if self.course.is_push { &self.source } else { &self.target };
+        // If this registry accepts only complete indexes, the copy of one was complete, too.
+        let checks_target = self.course.is_push && self.course.link.sites.registry().accepts_sparse_indexes();
+
+        let mut open = vec![image];
+        let mut seen = HashSet::from([image]);
+        while let Some(digest) = open.pop() {
+            let document = match here.end.images.manifest(&here.name, digest).await {
+                Err(Error::Missing(_)) if self.source.has(digest).await? => return Ok(true),
+                Err(Error::Missing(_)) => continue,
+                document => document?,
+            };
+            if checks_target && digest != image && !self.target.has(digest).await? {
+                return Ok(true);
+            }
+            for layer in document.manifest.foreign_layers().collect::<Vec<_>>() {
+                let is_at_target = route.target.size(route.to, layer).await?.is_some();
+                if !is_at_target && route.source.size(route.from, layer).await?.is_some() {
+                    return Ok(true);
+                }
+            }
+            let children = document.children_for(&self.course.rule().platforms);
+            open.extend(children.into_iter().filter(|child| seen.insert(*child)));
+        }
+        Ok(false)
+    }
+
+    /// True if the target lacks a referrer, a platform or a layer. Adds the referrers that only a mirror has to `found`. Only manifests of
     /// this registry are read, because others count each read.
     pub(super) async fn lacks_parts(
         &self,
@@ -166,13 +235,10 @@ impl Pair<'_> {
         found: &mut Differences,
     ) -> Result<bool, Error> {
         let route = self.source.route_to(&self.target);
+        if self.lacks_content(digest).await? {
+            return Ok(true);
+        }
         if !self.course.is_push {
-            let index = route.target.manifest(route.to, digest).await?;
-            for child in platform::select(&index.body, &self.course.rule().platforms) {
-                if !self.target.has(child).await? {
-                    return Ok(true);
-                }
-            }
             let ours = route.target.referrers(route.to, digest).await?;
             if !lists_referrers && ours.is_empty() {
                 return Ok(false);
@@ -200,7 +266,11 @@ impl Pair<'_> {
             if referrers.iter().any(|(_, is_listed)| !is_listed) {
                 return Ok(true);
             }
-            let children = route.source.manifest(route.from, digest).await?.manifest.children;
+            let children = match route.source.manifest(route.from, digest).await {
+                // An entry of a sparse index.
+                Err(Error::Missing(_)) => continue,
+                document => document?.manifest.children,
+            };
             let next = children.iter().map(|child| child.digest).chain(referrers.iter().map(|(digest, _)| *digest));
             open.extend(next.filter(|digest| seen.insert(*digest)));
         }
@@ -211,7 +281,8 @@ impl Pair<'_> {
 /// The state of one tag at the target.
 #[derive(PartialEq, Eq)]
 enum Tagged {
-    Current(Digest),
+    /// It has this digest at both sides. The tag of an image comes with its record.
+    Current(Digest, Option<wire::SyncedTag>),
     Differs,
     /// It is not as at the source, and should not be.
     AtRest,

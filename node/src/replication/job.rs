@@ -1,7 +1,7 @@
 //! The kinds of work of a rule. A job has no content: it can be repeated, merged and done in any order.
 
 use flotilla_proto::{
-    oci::{Reference, RepositoryName, content::subject},
+    oci::{Reference, RepositoryName, cosign},
     wire::metadata as wire,
 };
 use std::fmt;
@@ -58,9 +58,9 @@ impl Job {
         matches!(self, Self::ListRepositories | Self::Compare(_))
     }
 
-    /// True for a tag that is not attached to an image.
+    /// True for a tag that may be that of an image. Without its target, only a tag of cosign is known to be an attachment.
     pub(super) fn is_plain_tag(&self) -> bool {
-        matches!(self, Self::Sync(_, Reference::Tag(tag)) if subject(tag.as_str()).is_none())
+        matches!(self, Self::Sync(_, Reference::Tag(tag)) if cosign::subject(tag.as_str()).is_none())
     }
 }
 

@@ -14,13 +14,17 @@ use flotilla_client::{
 };
 use flotilla_proto::{
     metadata::WORK_MAX,
-    oci::{Digest, Reference, RepositoryName},
+    oci::{Digest, Reference, RepositoryName, Tag, attachment::digest_in_referrers_tag},
     wire::{
         metadata as wire,
         site::{self, request::Kind},
     },
 };
-use std::sync::Arc;
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc};
+
+/// Maximum number of entries in [`End::is_image`].
+const CLASSIFIED_MAX: usize = 100_000;
 
 /// A rule of the configuration.
 pub(super) struct Link {
@@ -57,6 +61,9 @@ pub(super) struct End {
     pub(super) metadata: Metadata,
     /// Start of the names of its repositories.
     pub(super) prefix: String,
+    /// For the manifests that a foreign registry has under a tag `sha256-<hex>`: true for an image, false for a list of referrers.
+    /// Each is read only once, because registries count and limit these reads.
+    is_image: Mutex<HashMap<Digest, bool>>,
 }
 
 /// The way to all that a copy of images does not cover.
@@ -125,14 +132,14 @@ impl Link {
         let prefix = rule.prefix.clone();
         let there = if relation == Relation::Foreign {
             let remote = Arc::new(if is_push { self.remote().for_pushes() } else { self.remote() });
-            End { images: remote.clone(), metadata: Metadata::Foreign(remote), prefix }
+            End::new(remote.clone(), Metadata::Foreign(remote), prefix)
         } else {
             copier = copier.allowing_gaps();
             let client = self.client.with_header(SITE, &format!("{} {}", theirs.id, theirs.epoch))?;
             let site = Site { replicated: Some(replicated(theirs)), ..self.other_site()? };
-            End { images: Arc::new(Remote::new(client, &rule.remote.url)), metadata: Metadata::Site(site), prefix }
+            End::new(Arc::new(Remote::new(client, &rule.remote.url)), Metadata::Site(site), prefix)
         };
-        let here = End::local(&self.sites, rule.name(), own);
+        let here = End::local(&self.sites, rule, own);
         let (source, target) = if is_push { (here, there) } else { (there, here) };
         let restored_wall = if is_push { restored_wall } else { 0 };
         let terms = Terms {
@@ -165,14 +172,17 @@ impl Course {
 }
 
 impl End {
-    pub(super) fn local(sites: &Sites, rule: &str, pairing: &wire::Pairing) -> Self {
-        let way = Way::Here { sites: sites.clone(), rule: rule.to_owned() };
+    fn new(images: Arc<dyn Target>, metadata: Metadata, prefix: String) -> Self {
+        Self { images, metadata, prefix, is_image: Mutex::default() }
+    }
+
+    pub(super) fn local(sites: &Sites, rule: &ReplicationRule, pairing: &wire::Pairing) -> Self {
+        let way = Way::Here { sites: sites.clone(), rule: rule.name().to_owned() };
         let site = Site { way, other: pairing.peer().to_owned(), replicated: Some(replicated(pairing)) };
-        Self {
-            images: Arc::new(Local::new(sites.registry().clone(), rule, replicated(pairing))),
-            metadata: Metadata::Site(site),
-            prefix: String::new(),
-        }
+        // A replica takes what its home has accepted. A foreign source with gaps may be damaged, so the configuration decides.
+        let allows_gaps = !pairing.peer().is_empty() || !rule.platforms.is_empty();
+        let images = Local::new(sites.registry().clone(), rule.name(), replicated(pairing), allows_gaps);
+        Self::new(Arc::new(images), Metadata::Site(site), String::new())
     }
 
     pub(super) fn place(&self, repository: &RepositoryName) -> Result<Place<'_>, Error> {
@@ -217,13 +227,31 @@ impl Place<'_> {
             let mut inventory = self.inventory(&[reference]).await?;
             return Ok((inventory.items.pop().unwrap_or_default(), inventory.may_scan));
         };
-        let head = remote.resolve(&self.name, reference).await?;
-        let content = head.map(|head| site::Content {
+        let Some(head) = remote.resolve(&self.name, reference).await? else { return Ok(Default::default()) };
+        let content = site::Content {
             digest: head.digest.to_bytes().into(),
             set_wall: head.pushed,
+            is_image: matches!(reference, Reference::Tag(tag) if self.is_image_under_digest_tag(tag, head.digest).await?),
             ..Default::default()
-        });
-        Ok((site::Item { content, ..Default::default() }, false))
+        };
+        Ok((site::Item { content: Some(content), ..Default::default() }, false))
+    }
+
+    /// True if the tag has the form `sha256-<hex>`, and its `target` is an image.
+    async fn is_image_under_digest_tag(&self, tag: &Tag, target: Digest) -> Result<bool, Error> {
+        let Some(named) = digest_in_referrers_tag(tag.as_str()) else { return Ok(false) };
+        let known = self.end.is_image.lock().get(&target).copied();
+        if let Some(is_image) = (named == target).then_some(true).or(known) {
+            return Ok(is_image);
+        }
+
+        let is_image = self.end.images.manifest(&self.name, target).await?.subject_under(tag).is_none();
+        let mut classified = self.end.is_image.lock();
+        if classified.len() >= CLASSIFIED_MAX {
+            classified.clear();
+        }
+        classified.insert(target, is_image);
+        Ok(is_image)
     }
 
     pub(super) async fn has(&self, digest: Digest) -> Result<bool, Error> {

@@ -23,6 +23,8 @@ const UPLOADS_MAX: usize = 1_000;
 pub(super) struct Local {
     registry: Registry,
     authority: Authority,
+    /// True if an index may lack platforms, whatever the configuration says.
+    allows_gaps: bool,
     /// Uploads whose source has failed. The next copy of the blob continues them.
     uploads: Mutex<HashMap<(RepositoryName, Digest), Uuid>>,
 }
@@ -60,12 +62,22 @@ pub(super) fn repositories(view: &View) -> Result<Vec<RepositoryName>, metadata:
 }
 
 impl Local {
-    pub(super) fn new(registry: Registry, rule: &str, replicated: Replicated) -> Self {
-        Self { registry, authority: Authority::Rule(rule.to_owned(), replicated), uploads: Mutex::default() }
+    pub(super) fn new(registry: Registry, rule: &str, replicated: Replicated, allows_gaps: bool) -> Self {
+        Self {
+            registry,
+            authority: Authority::Rule(rule.to_owned(), replicated),
+            allows_gaps,
+            uploads: Mutex::default(),
+        }
     }
 
     pub(super) fn promoting(registry: Registry, promotion: Promotion) -> Self {
-        Self { registry, authority: Authority::Promotion(Box::new(promotion)), uploads: Mutex::default() }
+        Self {
+            registry,
+            authority: Authority::Promotion(Box::new(promotion)),
+            allows_gaps: false,
+            uploads: Mutex::default(),
+        }
     }
 
     fn grant(&self, repository: &RepositoryName) -> Grant<Pull> {
@@ -204,19 +216,16 @@ impl Local {
         tagging: Option<Tagging<'_>>,
         condition: Option<registry::Condition<'_>>,
     ) -> Result<(), Error> {
-        let reference =
-            tagging.map_or(Reference::Digest(document.digest), |tagging| Reference::Tag(tagging.tag.clone()));
+        // A push by tag would give the manifest a SHA-256, whatever digest it has at the source.
         let new = NewManifest {
-            reference: &reference,
-            tags: Vec::new(),
+            reference: &Reference::Digest(document.digest),
+            tags: tagging.iter().map(|tagging| tagging.tag.clone()).collect(),
             content_type: Some(document.manifest.kind.as_str()),
             body: document.body.clone(),
             condition,
             pushed: tagging.and_then(|tagging| tagging.pushed),
         };
-        // A rule may choose platforms, and its source may lack some.
-        let allows_gaps = matches!(self.authority, Authority::Rule(..));
-        match self.registry.put_manifest_with_gaps(&self.push_grant(repository), new, allows_gaps).await {
+        match self.registry.put_manifest_with_gaps(&self.push_grant(repository), new, self.allows_gaps).await {
             Err(registry::Error::PreconditionFailed) => Err(Error::Taken),
             put => put.map(drop).map_err(failed),
         }

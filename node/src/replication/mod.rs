@@ -33,6 +33,7 @@ mod runner;
 mod selection;
 mod site;
 mod sync;
+mod synced_tags;
 #[cfg(test)]
 mod tests;
 mod times;

@@ -31,7 +31,10 @@ impl Promotion {
         }
         let local = &Local::promoting(registry.clone(), self);
         let route = Route { source: local, from, target: local, to, is_within: true, keeps_time: false };
-        match Copier::new(None).copy(route, digest, Some(Tagging { tag, if_absent: !replaces, pushed: None })).await {
+        match Copier::new(None)
+            .copy(route, digest, Some(Tagging { tag, if_absent: !replaces, pushed: None }), None)
+            .await
+        {
             Ok(_) => Ok(()),
             Err(transfer::Error::Taken) => Err(taken()),
             Err(transfer::Error::Other(cause)) => {

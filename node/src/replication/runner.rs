@@ -29,7 +29,7 @@ use checks::Checks;
 use flotilla_client::transfer::Error;
 use flotilla_proto::{
     metadata::{EXACT_MIRRORS_LEVEL, REPLICATION_LEVEL, SITES_LEVEL, WORK_MAX},
-    oci::{RepositoryName, content::subject},
+    oci::{RepositoryName, cosign},
     wire::metadata::{self as wire, TaskState},
 };
 use std::{
@@ -409,7 +409,7 @@ async fn work(course: &Course, Attempt { job, task, .. }: &Attempt, stops_delete
     })
 }
 
-/// Number of the rule's tags in this registry, without those that are attached to images. Blocks.
+/// Number of the rule's tags in this registry, without those of cosign. Blocks.
 fn count_tags(rule: &ReplicationRule, view: &View) -> Result<u64, metadata::Error> {
     let mut count = 0;
     for name in local::repositories(view)?.iter().filter(|name| rule.has_repository(name.as_str())) {
@@ -417,7 +417,8 @@ fn count_tags(rule: &ReplicationRule, view: &View) -> Result<u64, metadata::Erro
         loop {
             let page = view.tags(repository.id, last.as_deref(), WORK_MAX)?;
             count +=
-                page.iter().filter(|tag| rule.has_tag(tag.as_str()) && subject(tag.as_str()).is_none()).count() as u64;
+                page.iter().filter(|tag| rule.has_tag(tag.as_str()) && cosign::subject(tag.as_str()).is_none()).count()
+                    as u64;
             let Some(end) = page.last() else { break };
             last = Some(end.to_string());
         }

@@ -1,7 +1,10 @@
 //! The repositories and tags that a rule means.
 
 use crate::{auth::matches, config::ReplicationRule, keeping::is_among};
-use flotilla_proto::oci::{RepositoryName, Tag, content::subject};
+use flotilla_proto::{
+    oci::{Digest, Reference, RepositoryName, Tag, attachment},
+    wire::site::Item,
+};
 
 /// The order of tags by the numbers in them: `v1.9`, `v1.10-rc1`, `v1.10`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +68,18 @@ impl ReplicationRule {
         is_among(tag, &self.tags, &self.except)
     }
 
+    /// Like [`Self::has_tag`], but a tag that is named after a digest is never among the `newest`.
+    pub(super) fn selects(&self, tag: &str) -> bool {
+        self.has_tag(tag) && (self.newest.is_none() || attachment::named_after(tag).is_none())
+    }
+
+    /// True for an untagged referrer whose subject is in another repository, if the rule would select the tag that lists it.
+    pub(super) fn selects_detached_referrer(&self, reference: &Reference, item: &Item) -> bool {
+        let (Reference::Digest(_), Some(content)) = (reference, &item.content) else { return false };
+        let Some(subject) = content.subject.as_deref().and_then(Digest::from_bytes) else { return false };
+        !content.has_subject && !content.leaving && self.selects(attachment::referrers_tag(&subject).as_str())
+    }
+
     /// True if it means all images of its repositories, also those without a tag.
     pub(super) fn has_all_images(&self) -> bool {
         self.tags.iter().any(|pattern| pattern.bytes().all(|byte| byte == b'*'))
@@ -72,10 +87,9 @@ impl ReplicationRule {
             && self.newest.is_none()
     }
 
-    /// The tags that it means, newest first, without those that are attached to images. Tags like `latest` come first, and
-    /// `newest` does not count them.
+    /// The tags that it means, newest first. Tags like `latest` come first, and `newest` does not count them.
     pub(super) fn choose<'a>(&self, tags: impl IntoIterator<Item = &'a Tag>) -> Vec<&'a Tag> {
-        let named = tags.into_iter().filter(|tag| self.has_tag(tag.as_str()) && subject(tag.as_str()).is_none());
+        let named = tags.into_iter().filter(|tag| self.selects(tag.as_str()));
         let (mut versions, others): (Vec<_>, Vec<_>) =
             named.map(|tag| (Version::of(tag.as_str()), tag)).partition(|(version, _)| version.is_some());
         versions.sort_unstable();

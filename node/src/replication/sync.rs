@@ -5,16 +5,17 @@
 //! those tags.
 
 use super::{
-    decision::{Action, Case, KEPT, subject_of},
+    decision::{Action, Case, Newer, subject_of},
     link::{Course, Metadata, Place},
     site::Site,
 };
 use async_trait::async_trait;
-use flotilla_client::transfer::{Attachments, Document, Error, NO_PLATFORM, Tagging, signatures};
+use bytes::Bytes;
+use flotilla_client::transfer::{Attachments, Error, NO_PLATFORM, Tagging, signatures};
 use flotilla_proto::{
     oci::{
         Digest, Reference, RepositoryName, Tag,
-        content::{referrers_subject, subject},
+        attachment::{digest_in_referrers_tag, named_after},
     },
     wire::{
         metadata as wire,
@@ -26,6 +27,7 @@ const BLOCKED: &str = "the trust rules of the source block this image; the right
 /// Number of decisions about a tag that keeps changing at the target, before its job fails and comes again later.
 const DECISIONS_MAX: u32 = 3;
 const LOST: &str = "both sites lack a blob of this image: push it again";
+const STILL_DIFFERS: &str = "it still differs at the target after it was copied";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
@@ -48,7 +50,10 @@ pub(super) struct Pair<'a> {
 pub(super) struct Facts {
     pub(super) source: Item,
     pub(super) target: Item,
+    /// The image that the tag had when the source deleted it, if the source remembers that.
+    pub(super) deleted_digest: Option<Bytes>,
     has_image: bool,
+    newer: Newer,
     may_scan: bool,
 }
 
@@ -81,6 +86,8 @@ impl Pair<'_> {
         // In this order, a target that has just got a change never looks newer than its source.
         let (mut target, may_write_scans) = self.target.item(reference).await?;
         let (mut source, may_read_scans) = self.source.item(reference).await?;
+        let deleted_digest =
+            source.tombstone.as_ref().map(|removal| removal.digest.clone()).filter(|it| !it.is_empty());
         let mut has_image = false;
         if source.content.is_none()
             && let Some(content) = &mut target.content
@@ -105,7 +112,9 @@ impl Pair<'_> {
                 source.tombstone = event;
             }
         }
-        Ok(Facts { source, target, has_image, may_scan: may_read_scans && may_write_scans })
+        let may_scan = may_read_scans && may_write_scans;
+        let facts = Facts { source, target, deleted_digest, has_image, newer: Newer::Source, may_scan };
+        Ok(Facts { newer: self.newer_side(reference, &facts).await?, ..facts })
     }
 
     pub(super) fn case<'a>(&self, reference: &'a Reference, facts: &'a Facts, is_confirmed: bool) -> Case<'a> {
@@ -115,6 +124,7 @@ impl Pair<'_> {
             source: &facts.source,
             target: &facts.target,
             has_image: facts.has_image,
+            newer: facts.newer,
             is_confirmed,
         }
     }
@@ -145,10 +155,13 @@ impl Pair<'_> {
         let facts = self.facts(reference, task.deleted_wall).await?;
         let case = self.case(reference, &facts, task.confirmed && task.deleted_wall.is_none());
         let mut action = case.decide();
-        if let Reference::Tag(tag) = reference
-            && facts.source.content.is_some()
-        {
-            if !self.prepare_attachment(tag, digest_of(&facts.source)?).await? {
+        if let Reference::Tag(tag) = reference {
+            let item = if facts.source.content.is_some() { &facts.source } else { &facts.target };
+            let is_wanted = match subject_of(reference, item) {
+                Some(image) => facts.source.content.is_none() || self.prepare_attachment(tag, image).await?,
+                None => self.course.rule().selects(tag.as_str()),
+            };
+            if !is_wanted {
                 return Ok(Outcome::Done);
             }
             if action == Action::Merge && !self.merge(tag, &facts).await? {
@@ -157,7 +170,11 @@ impl Pair<'_> {
         }
         let may_delete = task.deleted_wall.is_some() && (task.confirmed || !stops_deletes);
         match action {
-            Action::Hold(reason) => return Ok(Outcome::Held(case.explain(reason))),
+            Action::Hold(reason) => {
+                // With this record, the next push to the source resolves the conflict.
+                self.record_tag(reference, &facts).await?;
+                return Ok(Outcome::Held(case.explain(reason)));
+            }
             Action::Report(reason) => return Ok(Outcome::Reported(reason)),
             Action::Remove if !may_delete => {
                 return Ok(Outcome::Deferred(facts.source.tombstone.unwrap_or_default().at_wall));
@@ -168,7 +185,7 @@ impl Pair<'_> {
             Action::Remove | Action::Expire | Action::Withdraw => {
                 return self.remove(reference, facts, action == Action::Withdraw).await.map(|()| Outcome::Deleted);
             }
-            Action::Copy => return self.copy(reference, &facts, task).await,
+            Action::Copy => return self.copy(reference, facts, task).await,
             Action::Repair => return self.repair(digest_of(&facts.source)?).await,
             Action::CopyScan => self.copy_scan(digest_of(&facts.source)?).await?,
             Action::CopyBack => self.reversed().copy_image(digest_of(&facts.target)?).await?,
@@ -177,7 +194,8 @@ impl Pair<'_> {
             Action::Nothing
                 if self.course.is_foreign() && facts.source.content.is_some() && facts.target.content.is_some() =>
             {
-                self.copy_image(digest_of(&facts.source)?).await?
+                self.record_tag(reference, &facts).await?;
+                self.copy_image(digest_of(&facts.source)?).await?;
             }
             Action::Nothing | Action::Merge => {}
         }
@@ -211,29 +229,45 @@ impl Pair<'_> {
         Ok(outcome)
     }
 
-    /// False for a tag that is attached to an image which the target does not get.
+    /// False for a tag that the rule leaves out. The source is only asked what the tag points to if that makes a difference.
     pub(super) async fn wants_tag(&self, tag: &Tag) -> Result<bool, Error> {
-        let Some(image) = subject(tag.as_str()) else { return Ok(true) };
-        let (image, _) = self.target.item(&Reference::Digest(image)).await?;
+        let Some(image) = named_after(tag.as_str()) else { return Ok(true) };
+        let as_attachment = self.wants_attachment(tag, image).await?;
+        let as_image = digest_in_referrers_tag(tag.as_str()).map(|_| self.course.rule().selects(tag.as_str()));
+        let Some(as_image) = as_image.filter(|as_image| *as_image != as_attachment) else { return Ok(as_attachment) };
+
+        let reference = Reference::Tag(tag.clone());
+        let (item, _) = self.source.item(&reference).await?;
+        Ok(if subject_of(&reference, &item).is_some() { as_attachment } else { as_image })
+    }
+
+    /// An attachment follows its image. If that is in another repository, the rule's patterns decide.
+    async fn wants_attachment(&self, tag: &Tag, image: Digest) -> Result<bool, Error> {
+        let (at_target, _) = self.target.item(&Reference::Digest(image)).await?;
+        if at_target.content.is_some() {
+            return Ok(true);
+        }
         let rule = self.course.rule();
-        let takes_any_image =
-            rule.has_tag(tag.as_str()) && rule.except.is_empty() && rule.newest.is_none() && rule.platforms.is_empty();
-        Ok(image.content.is_some() || takes_any_image && image.tombstone.is_none())
+        if !rule.selects(tag.as_str()) || at_target.tombstone.is_some() {
+            return Ok(false);
+        }
+        let takes_any_image = rule.except.is_empty() && rule.platforms.is_empty();
+        Ok(takes_any_image || !self.source.has(image).await?)
     }
 
     /// Copies the image that a tag is attached to, which may have no tag itself. False if the tag is not copied.
-    async fn prepare_attachment(&self, tag: &Tag, digest: Digest) -> Result<bool, Error> {
-        let Some(image) = subject(tag.as_str()) else { return Ok(true) };
-        if !self.wants_tag(tag).await? {
+    async fn prepare_attachment(&self, tag: &Tag, image: Digest) -> Result<bool, Error> {
+        if !self.wants_attachment(tag, image).await? {
             return Ok(false);
         }
-        if self.course.is_foreign() && self.source.has(image).await? {
-            self.copy_image(image).await?;
+        if !self.course.is_foreign() || !self.source.has(image).await? {
+            return Ok(true);
         }
+
+        self.copy_image(image).await?;
         match &self.target.end.metadata {
-            // Without the referrers API, the index under this tag is written as the referrers arrive. But some tools tag an image
-            // with its own digest.
-            Metadata::Foreign(remote) if referrers_subject(tag.as_str()).is_some() && image != digest => {
+            // Without the referrers API, the index under this tag is written as the referrers arrive.
+            Metadata::Foreign(remote) if digest_in_referrers_tag(tag.as_str()).is_some() => {
                 remote.lists_referrers(&self.target.name, image).await
             }
             Metadata::Foreign(_) | Metadata::Site(_) => Ok(true),
@@ -241,68 +275,80 @@ impl Pair<'_> {
     }
 
     async fn copy_image(&self, digest: Digest) -> Result<(), Error> {
-        self.course.copier.copy_with(self.source.route_to(&self.target), digest, None, Some(self)).await.map(drop)
+        self.course.copier.copy(self.source.route_to(&self.target), digest, None, Some(self)).await.map(drop)
     }
 
-    async fn copy(&self, reference: &Reference, facts: &Facts, task: &wire::Task) -> Result<Outcome, Error> {
+    async fn copy(&self, reference: &Reference, mut facts: Facts, task: &wire::Task) -> Result<Outcome, Error> {
+        let is_attachment = subject_of(reference, &facts.source).is_some();
         let tagging = match reference {
-            Reference::Digest(_) if self.course.is_foreign() && !self.course.rule().untagged => {
+            Reference::Digest(_) if self.course.is_foreign() && !self.copies_untagged(reference, &facts.source) => {
                 return Ok(Outcome::Done);
             }
             Reference::Digest(_) => None,
             Reference::Tag(tag) => Some(Tagging {
                 tag,
-                if_absent: !self.course.terms.overwrite
-                    && subject(tag.as_str()).is_none()
-                    && facts.target.content.is_none(),
+                if_absent: !self.course.terms.overwrite && !is_attachment && facts.target.content.is_none(),
                 pushed: match facts.source.content.as_ref().and_then(|content| content.set_wall) {
                     Some(told) => Some(told),
                     None => self.push_time(tag, task).await?,
                 },
             }),
         };
-        match self.copy_and_tag(facts, tagging, task.pulled_wall).await {
-            Ok(None) => Ok(Outcome::Reported(NO_PLATFORM)),
-            Err(Error::Taken) if self.course.is_foreign() => Ok(Outcome::Reported(KEPT)),
+        let is_referrers_list =
+            is_attachment && tagging.is_some_and(|it| digest_in_referrers_tag(it.tag.as_str()).is_some());
+        match self.copy_and_tag(&facts, tagging, task.pulled_wall).await {
+            Err(Error::NoPlatform) => return Ok(Outcome::Reported(NO_PLATFORM)),
             Err(Error::Registry(error))
                 if error.has_code("UNTRUSTED") && tagging.is_none() && !self.course.rule().failover =>
             {
-                Ok(Outcome::Reported(BLOCKED))
+                return Ok(Outcome::Reported(BLOCKED));
             }
             // The collector of registry:2 removes referrers, and leaves their list.
-            Err(Error::Missing(_)) if tagging.is_some_and(|it| referrers_subject(it.tag.as_str()).is_some()) => {
-                Ok(Outcome::Reported("the source lacks an attachment that this tag lists"))
+            Err(Error::Missing(_) | Error::SparseIndex(..)) if is_referrers_list => {
+                return Ok(Outcome::Reported("the source lacks an attachment that this tag lists"));
             }
-            copied => copied.map(|_| Outcome::Done),
+            copied => copied?,
         }
+
+        // Whatever the reason, a copy without effect would otherwise be repeated for ever, or pass for a success.
+        (facts.target, _) = self.target.item(reference).await?;
+        if self.case(reference, &facts, false).differs_after_copy() {
+            return Err(Error::Invalid(self.case(reference, &facts, false).explain(STILL_DIFFERS)));
+        }
+        self.record_tag(reference, &facts).await?;
+        Ok(Outcome::Done)
     }
 
-    /// At a Flotilla, the tag is only set if it is still as in `facts`. `None` for an image without any of the rule's platforms.
+    /// True if a rule with a foreign registry copies a manifest for its own sake, and not only with a tag or a subject.
+    pub(super) fn copies_untagged(&self, reference: &Reference, source: &Item) -> bool {
+        self.course.rule().untagged || self.course.rule().selects_detached_referrer(reference, source)
+    }
+
+    /// Fails with [`Error::Taken`] if the target's tag is no longer as in `facts`.
     async fn copy_and_tag(
         &self,
         facts: &Facts,
         tagging: Option<Tagging<'_>>,
         pulled_wall: Option<u64>,
-    ) -> Result<Option<Document>, Error> {
+    ) -> Result<(), Error> {
         let route = self.source.route_to(&self.target);
-        let digest = digest_of(&facts.source)?;
-        let Some(guarded) = tagging.filter(|_| !self.course.is_foreign()) else {
-            let Some(document) = self.course.copier.copy_if_selected(route, digest, None, Some(self)).await? else {
-                return Ok(None);
-            };
-            // The pull comes before the tag, which retention could otherwise remove at once.
-            if let Some(at_wall) = pulled_wall {
-                self.record_pull_before_copy(digest, at_wall).await?;
-            }
-            if tagging.is_some() {
-                route.target.put_manifest(route.to, &document, tagging).await?;
-            }
-            return Ok(Some(document));
-        };
+        let document = self.course.copier.copy(route, digest_of(&facts.source)?, None, Some(self)).await?.document;
+        // The pull comes before the tag, which retention could otherwise remove at once.
+        if let Some(at_wall) = pulled_wall.filter(|_| self.course.is_foreign()) {
+            self.record_pull_before_copy(document.digest, at_wall).await?;
+        }
 
-        let document = self.course.copier.copy_with(route, digest, None, Some(self)).await?;
-        route.target.compare_and_set_tag(route.to, &document, guarded, digest_of(&facts.target).ok()).await?;
-        Ok(Some(document))
+        let Some(tagging) = tagging else { return Ok(()) };
+        let expected = digest_of(&facts.target).ok();
+        if let Metadata::Site(_) = self.target.end.metadata {
+            return route.target.compare_and_set_tag(route.to, &document, tagging, expected).await;
+        }
+        // Most registries ignore conditions, so this is the last chance to notice a push during the copy.
+        let present = route.target.resolve(route.to, &Reference::Tag(tagging.tag.clone())).await?;
+        if present.map(|head| head.digest) != expected {
+            return Err(Error::Taken);
+        }
+        route.target.put_manifest(route.to, &document, Some(tagging)).await
     }
 
     /// True if the target's tag of cosign has the present signatures of the source beside its own.
@@ -327,7 +373,7 @@ impl Pair<'_> {
             }
             None => {}
         }
-        let theirs = self.course.copier.copy(route, digest, None).await?;
+        let theirs = self.course.copier.copy(route, digest, None, None).await?.document;
         let Some(merged) = signatures::merge(&theirs, &present)? else { return Ok(false) };
         let pushed = facts.source.content.as_ref().and_then(|content| content.set_wall);
         route.target.put_manifest(route.to, &merged, Some(Tagging { tag, if_absent: false, pushed })).await?;

@@ -122,7 +122,7 @@ impl Side {
     /// Its tags and images. Those in brackets are left to its own retention.
     async fn content(&self) -> String {
         assert_eq!(invariants::violations(self.store.view().unwrap().tables()).unwrap(), [""; 0]);
-        let end = End::local(&Sites::new(self.registry.clone()), "r", &self.pairing);
+        let end = End::local(&Sites::new(self.registry.clone()), &rule("to: 'http://other.test'"), &self.pairing);
         let mut words = Vec::new();
         for name in ["v1", "dev"].into_iter().chain(IMAGES) {
             let Some(content) = end.place(&app()).unwrap().item(&reference(name)).await.unwrap().0.content else {
@@ -213,7 +213,7 @@ async fn the_replica_has_what_its_home_keeps() {
         );
         let pairings = Pairings { own: source.pairing.clone(), theirs: target.pairing.clone(), refusal: None };
         let course = Course {
-            target: End::local(&Sites::new(target.registry.clone()), "r", &target.pairing),
+            target: End::local(&Sites::new(target.registry.clone()), &rule("to: 'http://other.test'"), &target.pairing),
             ..link.course(pairings, 0).unwrap()
         };
         let mut left = BTreeSet::new();
@@ -242,10 +242,10 @@ async fn an_older_site_gets_no_rule_that_it_would_misread() {
     let policy = "rules: []\nretention: [{repositories: '**', exceptrepositories: base, tags: '*', last: 1}]";
     Access::open().with_state(home.store.clone()).steward().unwrap().apply(policy, 0, None).await.unwrap();
 
-    let rule = rule("to: 'http://other.test', failover: true, access: true");
-    let link = Arc::new(Link::open(rule, Sites::new(home.registry.clone()), String::new()).unwrap());
+    let with_access = rule("to: 'http://other.test', failover: true, access: true");
+    let link = Arc::new(Link::open(with_access, Sites::new(home.registry.clone()), String::new()).unwrap());
     let pairings = Pairings { own: home.pairing.clone(), theirs: standby.pairing.clone(), refusal: None };
-    let target = End::local(&Sites::new(standby.registry.clone()), "r", &standby.pairing);
+    let target = End::local(&Sites::new(standby.registry.clone()), &rule("to: 'http://other.test'"), &standby.pairing);
     let course = Course { target, ..link.course(pairings, 0).unwrap() };
 
     let reason = course.copy_access(true).await.unwrap().unwrap();

@@ -8,7 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::{EXTENDED_PATTERNS_LEVEL, LOCAL_USERS_LEVEL, OWNERSHIP_LEVEL, WORK_MAX, changes::Change},
+    metadata::{CONTENT_LEVEL, EXTENDED_PATTERNS_LEVEL, LOCAL_USERS_LEVEL, OWNERSHIP_LEVEL, WORK_MAX, changes::Change},
     wire::{metadata as wire, site},
 };
 use prost::Message as _;
@@ -147,8 +147,12 @@ impl Sites {
             return self.add_blocks_and_names(home).await;
         }
 
-        if self.registry.metadata().view()?.cluster()?.feature_level < OWNERSHIP_LEVEL {
+        let level = self.registry.metadata().view()?.cluster()?.feature_level;
+        if level < OWNERSHIP_LEVEL {
             drop_level_6_fields(&mut home);
+        }
+        for policy in home.documents.iter_mut().flat_map(|named| &mut named.document).chain(&mut home.policy) {
+            policy.retention_matches_digest_tags &= level >= CONTENT_LEVEL;
         }
 
         let policy = home.policy.ok_or_else(|| Error::Conflict("the home has no policy".to_owned()))?;

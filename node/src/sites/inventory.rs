@@ -9,7 +9,7 @@ use crate::{
 };
 use flotilla_proto::{
     metadata::WORK_MAX,
-    oci::{Digest, Reference, Tag},
+    oci::{Digest, Reference, Tag, attachment},
     wire::{metadata as wire, site},
 };
 use wire::manifest::Waits;
@@ -92,6 +92,8 @@ impl Reader<'_> {
         let digest = super::digest(&record.digest)?;
         let manifest = self.view.manifest(self.id, &digest)?.unwrap_or_default();
         Ok(Some(site::Content {
+            is_image: attachment::named_after(tag.as_str()).is_some()
+                && self.view.subject_of_tag(self.id, tag.as_str())?.is_none(),
             spared: self.rules.spares_by_any_rule(&record),
             digest: record.digest,
             set_wall: Some(record.at_wall),
@@ -108,7 +110,14 @@ impl Reader<'_> {
         let Some(manifest) = view.manifest(id, digest)? else { return Ok(None) };
         let subject = manifest.subject.as_deref().and_then(Digest::from_bytes);
         let scan = view.scan(id, digest)?.filter(|scan| scan.at_wall > 0);
+        let mut foreign_layers = Vec::new();
+        for layer in &manifest.foreign_layers {
+            let is_stored = view.blob(id, &super::digest(layer)?)?.is_some();
+            foreign_layers.push(site::ForeignLayer { digest: layer.clone(), is_stored });
+        }
         Ok(Some(site::Content {
+            foreign_layers,
+            is_image: false,
             digest: digest.to_bytes().into(),
             set_wall: Some(manifest.created_wall),
             copied: false,

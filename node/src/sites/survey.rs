@@ -110,8 +110,18 @@ impl Sites {
                     Some(silence_ms) => self.recent_pulls(view, &cluster, &repository, silence_ms)?,
                     None => BTreeSet::new(),
                 };
-                let wire::Repository { id, name, tags, manifests, tag_write, pushed_wall, scan_writes, cached, .. } =
-                    repository;
+                let wire::Repository {
+                    id,
+                    name,
+                    tags,
+                    manifests,
+                    links,
+                    tag_write,
+                    pushed_wall,
+                    scan_writes,
+                    cached,
+                    ..
+                } = repository;
                 let image =
                     |reference: &String| wire::RunningImage { repository: name.clone(), reference: reference.clone() };
                 survey.used.extend(runs.iter().map(image));
@@ -122,6 +132,9 @@ impl Sites {
                 for number in [
                     tags,
                     manifests,
+                    // A foreign layer can arrive without a new manifest.
+                    links,
+                    view.references_foreign_layers()?.into(),
                     tag_write,
                     pushed_wall,
                     scan_writes,

@@ -1,10 +1,10 @@
 //! Commands of the log, one row each. The compiler reports a command without a row, and an outcome that a caller does not handle.
 
 use super::{
-    ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, COPIED_TIMES_LEVEL, CRC_LEVEL, EVENTS_LEVEL,
-    KEEPING_LEVEL, LARGE_BLOBS_LEVEL, LOCAL_USERS_LEVEL, NAMESPACES_LEVEL, PURGE_LEVEL, REMOVAL_LEVEL,
-    REPLICATION_LEVEL, REPORTS_LEVEL, RESTORE_QUOTAS_LEVEL, ROBOT_EDITS_LEVEL, SITES_LEVEL, STORES_LEVEL, TRUST_LEVEL,
-    VOTERS_LEVEL, WEB_LEVEL,
+    ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CONTENT_LEVEL, COPIED_TIMES_LEVEL,
+    CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL, LARGE_BLOBS_LEVEL, LOCAL_USERS_LEVEL, NAMESPACES_LEVEL, PURGE_LEVEL,
+    REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, RESTORE_QUOTAS_LEVEL, ROBOT_EDITS_LEVEL, SITES_LEVEL,
+    STORES_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
 };
 use crate::wire::metadata::{self as wire, command, outcome};
 
@@ -160,6 +160,7 @@ changes! {
     ClearSuspect(1, Later, AnyNode) => Done;
     SetChecksums(CRC_LEVEL, Later, AnyNode) => Done;
     PutManifest(1, Awaited, AnyNode) => PutOutcome { ManifestPut, ManifestRejected, PreconditionFailed, Unsupported };
+    ReferenceForeignLayers(CONTENT_LEVEL, Later, AnyNode) => Done;
     TouchManifest(1, Later, AnyNode) => TouchManifestOutcome { Done, ManifestUnknown, RepositoryUnknown };
     DeleteManifest(1, Awaited, AnyNode) => DeleteManifestOutcome { Done, ManifestShrunk, ManifestReferenced, ManifestUnknown, RepositoryUnknown };
     DeleteTag(1, Awaited, AnyNode) => DeleteTagOutcome { Done, TagUnknown, PreconditionFailed, RepositoryUnknown };
@@ -201,6 +202,7 @@ changes! {
     MarkAudit(EVENTS_LEVEL, Later, AnyNode) => Done;
     SaveReplication(REPLICATION_LEVEL, Later, AnyNode) => Done;
     SteerReplication(REPLICATION_LEVEL, Awaited, AnyNode) => Done;
+    RecordSyncedTags(CONTENT_LEVEL, Later, AnyNode) => Done;
     RemoveTags(KEEPING_LEVEL, Later, AnyNode) => Done;
     UndoRun(KEEPING_LEVEL, Awaited, AnyNode) => RunUndone;
     RemoveImages(REMOVAL_LEVEL, Later, AnyNode) => Done;

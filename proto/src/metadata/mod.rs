@@ -35,7 +35,7 @@ pub const HOUR_MS: u64 = 60 * 60 * 1_000;
 
 /// Highest feature level that this version supports. `flotillactl cluster upgrade` raises the cluster to it when all nodes support
 /// it. Each level needs a sentence in [`IMPROVEMENTS`].
-pub const FEATURE_LEVEL: u32 = 7;
+pub const FEATURE_LEVEL: u32 = 8;
 
 /// [`FEATURE_LEVEL`], or one more in the made-up next version of the tests. A node compares levels with this value.
 pub fn supported_level() -> u32 {
@@ -90,6 +90,9 @@ pub const IMPROVEMENTS: &[&str] = &[
      store local users; the permissions of a robot can be edited, and its team is warned before its secret expires; \
      rules for retention and immutable tags can exclude repositories, and use `?` and character classes; webhooks can have \
      Harbor's format; replication rules with `from` can follow deletions and copy untagged images",
+    "a foreign layer that is pushed after its manifest belongs to the image; signatures in a repository of their own stay as long \
+     as their image; changed retention rules also match images whose tag is named after a digest; replication rules remember \
+     the tags that they have copied to and from other kinds of registries",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -193,6 +196,9 @@ pub const EXTENDED_PATTERNS_LEVEL: u32 = 7;
 pub const HARBOR_WEBHOOKS_LEVEL: u32 = 7;
 /// Feature level from which a replication rule with `from` can follow deletions, and copy untagged images.
 pub const EXACT_MIRRORS_LEVEL: u32 = 7;
+/// Feature level from which manifests reference their foreign layers, a subject in another repository keeps its referrers, and
+/// replication rules record the tags that they have synced.
+pub const CONTENT_LEVEL: u32 = 8;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.
 pub const SWITCH_MS: u64 = 60_000;
 /// Maximum number of namespaces with a document.

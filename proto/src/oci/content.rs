@@ -1,10 +1,9 @@
-//! What a manifest contains, and which tags belong to an image. Quotas, retention, replication, trust and the page ask here.
+//! What a manifest contains. Quotas, trust and the web UI ask here.
 
 mod runnable;
 
 pub use runnable::{Probe, Runnability, diff_ids};
 
-use super::{Digest, Tag, cosign};
 use serde::Deserialize;
 
 /// Words in media types and artifact types, with the content that they stand for. The first match wins.
@@ -122,21 +121,6 @@ impl Kind {
 /// True unless the manifest alone shows that no engine runs it, whatever its [`Kind`]. [`Runnability`] also considers the blobs.
 pub fn is_runnable(body: &[u8]) -> bool {
     Runnability::of(body) != Runnability::Inert
-}
-
-/// The tag `sha256-<hex>`, under which notation and oras list the referrers of an image. A sha512 is too long for a tag.
-pub fn referrers_tag(image: &Digest) -> Option<Tag> {
-    format!("{}-{}", image.algorithm(), image.hex()).parse().ok()
-}
-
-/// The image whose [`referrers_tag`] this is.
-pub fn referrers_subject(tag: &str) -> Option<Digest> {
-    format!("sha256:{}", tag.strip_prefix("sha256-")?).parse().ok()
-}
-
-/// The image that a tag of cosign or a [`referrers_tag`] is named after.
-pub fn subject(tag: &str) -> Option<Digest> {
-    cosign::subject(tag).or_else(|| referrers_subject(tag))
 }
 
 #[cfg(test)]

@@ -87,6 +87,12 @@ impl Manifest {
         Self::read(body, Some(media_type), ManifestReader { descriptors: 0, checks_sizes: false })
     }
 
+    /// The layers of `elsewhere`, without those that the manifest also lists as ordinary blobs.
+    pub fn foreign_layers(&self) -> impl Iterator<Item = Digest> {
+        let is_required = |digest: &Digest| self.blobs.binary_search_by_key(digest, |blob| blob.digest).is_ok();
+        self.elsewhere.iter().map(|layer| layer.digest).filter(move |digest| !is_required(digest))
+    }
+
     fn read(body: &[u8], content_type: Option<&str>, mut reader: ManifestReader) -> Result<Self, ManifestError> {
         if body.len() > MANIFEST_BYTES_MAX {
             return Err(ManifestError::TooLarge);

@@ -1,6 +1,7 @@
 //! Types of the OCI distribution and image specifications. Input is parsed once, so a value of these types is always valid.
 //! Independent of HTTP and storage. Read `digest` and `manifest` first.
 
+pub mod attachment;
 pub mod content;
 pub mod cosign;
 mod descriptor;

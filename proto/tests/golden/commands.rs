@@ -54,6 +54,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         Command::ClearSuspect(wire::ClearSuspect { digest: digest(4), segment_list: id(1) }),
         Command::PutManifest(wire::PutManifest {
             pushed_wall: None,
+            foreign_layers: Vec::new(),
             repository: name(),
             digest: digest(5),
             media_type: "m".to_owned(),
@@ -184,6 +185,16 @@ fn commands() -> Vec<(&'static str, Command)> {
             version: 2,
             progress: replication().progress,
             changes: vec![task_change()],
+        }),
+        Command::RecordSyncedTags(wire::RecordSyncedTags {
+            rule: "west".to_owned(),
+            repository: name(),
+            changes: vec![wire::SyncedTagChange { tag: "v1".to_owned(), synced: Some(synced_tag()) }],
+        }),
+        Command::ReferenceForeignLayers(wire::ReferenceForeignLayers {
+            from: digest(1),
+            next: Some(digest(2)),
+            manifests: vec![wire::ForeignLayers { repository_id: id(3), digest: digest(4), layers: vec![digest(5)] }],
         }),
         Command::SteerReplication(wire::SteerReplication {
             rule: "west".to_owned(),
@@ -363,6 +374,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::SetUsers(_) => "set_users",
             Command::UpdateRobot(_) => "update_robot",
             Command::WarnOfExpiry(_) => "warn_of_expiry",
+            Command::ReferenceForeignLayers(_) => "reference_foreign_layers",
+            Command::RecordSyncedTags(_) => "record_synced_tags",
             Command::CancelSession(_) => "cancel_session",
             Command::ExpireSessions(_) => "expire_sessions",
             Command::DiscardObject(_) => "discard_object",
@@ -495,5 +508,7 @@ fn commands_keep_their_bytes() {
     batches.push(("rebase_of_adoption", wire::Batch { operations: vec![operation(rebase)] }));
     let with_account = Command::BeginLogin(wire::BeginLogin { account_key: "id/a".to_owned(), ..Default::default() });
     batches.push(("with_account", wire::Batch { operations: vec![operation(with_account)] }));
+    let windows = Command::PutManifest(wire::PutManifest { foreign_layers: vec![digest(5)], ..Default::default() });
+    batches.push(("with_foreign_layers", wire::Batch { operations: vec![operation(windows)] }));
     check("commands.txt", &batches);
 }

@@ -387,6 +387,10 @@ fn records_of_namespaces_keep_their_bytes() {
             ..Default::default()
         },
     );
+    check_record("policy_for_digest_tags", wire::Policy { retention_matches_digest_tags: true, ..Default::default() });
+    check_record("foreign_layers", wire::Manifest { foreign_layers: vec![digest(5)], ..Default::default() });
+    check_record("foreign_layer_scan", wire::Cluster { foreign_layer_scan: Some(digest(5)), ..Default::default() });
+    check_record("synced_tag", synced_tag());
     check_record("webhook", webhook());
     check_record("description", wire::Description { version: 1, text: "# App".to_owned() });
 }

@@ -337,3 +337,7 @@ pub fn webhook() -> wire::Webhook {
 pub fn second_store() -> wire::SecondStore {
     wire::SecondStore { id: 7, is_whole: true, copied_bytes: 300, switch_until_mono: 4 }
 }
+
+pub fn synced_tag() -> wire::SyncedTag {
+    wire::SyncedTag { source_digest: digest(1), target_digest: digest(2), source_wall: Some(3) }
+}

@@ -13,7 +13,7 @@ use flotilla_client::{
     transfer::{self, Copier, Error, Layout, Name, Remote, Source as _, UNPACKED_BYTES_MAX},
 };
 use flotilla_proto::metadata::UNKNOWN_PUSH_TIME;
-use flotilla_proto::oci::{Digest, Reference, RepositoryName, content, cosign};
+use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag, attachment, cosign};
 use std::{
     collections::{BTreeSet, HashMap, HashSet, hash_map::Entry},
     path::{Path, PathBuf},
@@ -104,26 +104,60 @@ struct Chosen {
     endpoint: Endpoint,
     from: Name,
     name: Name,
+    /// Set if `--all-tags` has found the tag, and it attaches something to this image.
+    subject: Option<Digest>,
 }
 
-async fn choose(images: &[String], all_tags: bool, sources: &mut Remotes) -> anyhow::Result<Vec<Chosen>> {
+/// The image to which a tag attaches its target; `None` for the tag of an image.
+async fn subject_of(source: &Remote, name: &Name, tag: &Tag) -> anyhow::Result<Option<Digest>> {
+    if attachment::digest_in_referrers_tag(tag.as_str()).is_none() {
+        return Ok(cosign::subject(tag.as_str()));
+    }
+    Ok(source.manifest(&name.repository, resolve(source, name).await?).await?.subject_under(tag))
+}
+
+/// What the arguments of `export` name.
+struct Selection {
+    images: Vec<Chosen>,
+    /// The repositories of `--all-tags` that have no tagged image. They may have untagged signatures of the other images.
+    signature_repositories: Vec<SignatureRepository>,
+}
+
+struct SignatureRepository {
+    endpoint: Endpoint,
+    name: Name,
+    has_tags: bool,
+}
+
+async fn choose(images: &[String], all_tags: bool, sources: &mut Remotes) -> anyhow::Result<Selection> {
     let mut chosen = Vec::new();
+    let mut signature_repositories = Vec::new();
     for written in images {
         let (endpoint, from) = endpoint::image(written)?;
         if !all_tags || from.reference.is_some() {
-            chosen.push(Chosen { endpoint, from: with_default(from), name: label(written)? });
+            chosen.push(Chosen { endpoint, from: with_default(from), name: label(written)?, subject: None });
             continue;
         }
-        let mut tags =
-            sources.get(&endpoint, &from.repository).await?.tags(&from.repository).await?.unwrap_or_default();
-        // Attachments come with their images.
-        tags.retain(|tag| content::subject(tag.as_str()).is_none());
-        ensure!(!tags.is_empty(), "{from} does not exist, or has no tag");
+        let source = sources.get(&endpoint, &from.repository).await?;
+        let tags = source.tags(&from.repository).await?.filter(|tags| !tags.is_empty() || images.len() > 1);
+        let tags = tags.with_context(|| format!("{from} does not exist, or has no tag"))?;
+
+        let has_tags = !tags.is_empty();
+        let mut has_image = false;
         for tag in tags {
-            let name = Name { reference: Some(Reference::Tag(tag)), ..from.clone() };
-            chosen.push(Chosen { endpoint: endpoint.clone(), from: name.clone(), name });
+            let name = Name { reference: Some(Reference::Tag(tag.clone())), ..from.clone() };
+            // If the tag cannot be read, its export reports that.
+            let subject = subject_of(source, &name, &tag).await.unwrap_or_default();
+            has_image |= subject.is_none();
+            chosen.push(Chosen { endpoint: endpoint.clone(), from: name.clone(), name, subject });
+        }
+        if !has_image {
+            signature_repositories.push(SignatureRepository { endpoint, name: from, has_tags });
         }
     }
+    // Most attachments come with their images, so these go first.
+    chosen.sort_by_key(|image| image.subject.is_some());
+
     let mut hosts = HashMap::new();
     for Chosen { name, .. } in &chosen {
         let earlier = hosts.insert(Name { host: None, ..name.clone() }.to_string(), &name.host);
@@ -132,7 +166,45 @@ async fn choose(images: &[String], all_tags: bool, sources: &mut Remotes) -> any
             Usage(format!("two registries have {name}: export them to two files"))
         );
     }
-    Ok(chosen)
+    Ok(Selection { images: chosen, signature_repositories })
+}
+
+impl SignatureRepository {
+    /// Its referrers of these images, named by digest. Fails if it has nothing at all to export.
+    async fn referrers(&self, images: &BTreeSet<Digest>, source: &Remote) -> anyhow::Result<Vec<Name>> {
+        let mut referrers = Vec::new();
+        for image in images {
+            referrers.extend(source.referrers(&self.name.repository, *image).await?);
+        }
+        ensure!(self.has_tags || !referrers.is_empty(), "it has no tag, and no signature of the other images");
+        let name_of = |digest| Name { reference: Some(Reference::Digest(digest)), ..self.name.clone() };
+        Ok(referrers.into_iter().map(name_of).collect())
+    }
+}
+
+/// Copies `from` into the layout under `name`, and notes the result in `job`. Fails only at Ctrl-C.
+async fn export_image(
+    job: &mut Job,
+    source: anyhow::Result<&Remote>,
+    from: &Name,
+    export: &transfer::Export,
+    name: &Name,
+) -> anyhow::Result<()> {
+    export.name_after(name.host.clone());
+    let copy = async {
+        let (source, repository) = (source?, &name.repository);
+        let route = route(source, repository, export, repository);
+        let document = job.copy(route, resolve(source, from).await?, name, false).await?;
+        name.reference.iter().for_each(|reference| export.list(repository, reference.clone(), &document));
+        Ok(document.digest)
+    };
+    // Without this, the temporary file would stay.
+    let result = tokio::select! {
+        result = copy => result,
+        _ = tokio::signal::ctrl_c() => return Err(anyhow!("interrupted")),
+    };
+    job.note(name, result);
+    Ok(())
 }
 
 fn read_inventory(path: &Path) -> anyhow::Result<Vec<(RepositoryName, Digest)>> {
@@ -155,29 +227,39 @@ pub(crate) async fn export(node: &Node, command: Export) -> anyhow::Result<ExitC
     ensure!(path.as_os_str() != "-", Usage("name a file: the archive is not written in order".to_owned()));
     let delivered = without.as_deref().map(read_inventory).transpose()?.unwrap_or_default();
     let mut sources = Remotes::default();
-    let images = choose(&images, all_tags, &mut sources).await?;
+    let Selection { images, signature_repositories } = choose(&images, all_tags, &mut sources).await?;
     let is_folder = path.is_dir() || path.to_string_lossy().ends_with(std::path::is_separator);
     let export =
         if is_folder { transfer::Export::to_folder(&path).await? } else { transfer::Export::to_tar(&path).await? };
     let export = export.without(delivered);
+    let has_all_platforms = platforms.are_all();
     let mut job = Job::new(platforms.copier());
-    for Chosen { endpoint, from, name } in images {
-        export.name_after(name.host.clone());
-        let copy = async {
-            let repository = &name.repository;
-            let source = sources.get(&endpoint, repository).await?;
-            let document = job
-                .copy(route(source, repository, &export, repository), resolve(source, &from).await?, &name, false)
-                .await?;
-            name.reference.iter().for_each(|reference| export.list(repository, reference.clone(), &document));
-            Ok(document.digest)
-        };
-        // Without this, the temporary file would stay.
-        let result = tokio::select! {
-            result = copy => result,
-            _ = tokio::signal::ctrl_c() => return Err(anyhow!("interrupted")),
-        };
-        job.note(&name, result);
+    for Chosen { endpoint, from, name, subject } in images {
+        if let Some(image) = subject {
+            let source = sources.get(&endpoint, &from.repository).await?;
+            let is_of_other_platform = async || {
+                !has_all_platforms
+                    && matches!(source.resolve(&from.repository, &Reference::Digest(image)).await, Ok(Some(_)))
+            };
+            if job.has_visited(&from.repository, image) || is_of_other_platform().await {
+                continue;
+            }
+        }
+
+        export_image(&mut job, sources.get(&endpoint, &from.repository).await, &from, &export, &name).await?;
+    }
+
+    let exported = job.all_visited();
+    for repository in signature_repositories {
+        let source = sources.get(&repository.endpoint, &repository.name.repository).await?;
+        match repository.referrers(&exported, source).await {
+            Ok(referrers) => {
+                for name in referrers {
+                    export_image(&mut job, Ok(source), &name, &export, &name).await?;
+                }
+            }
+            Err(error) => job.note(&repository.name, Err(error)),
+        }
     }
     if job.has_success() {
         export.finish().await?;
@@ -185,19 +267,12 @@ pub(crate) async fn export(node: &Node, command: Export) -> anyhow::Result<ExitC
     job.finish(node)
 }
 
-/// The images of a layout, without the signatures that come with them.
-async fn images_of(layout: &Layout) -> anyhow::Result<Vec<(Name, Digest)>> {
-    let mut images = Vec::new();
-    for (name, digest) in layout.images() {
-        if let Some(Reference::Tag(tag)) = &name.reference
-            && let Some(signed) = cosign::subject(tag.as_str())
-            && layout.size(&name.repository, signed).await?.is_some()
-        {
-            continue;
-        }
-        images.push((name, digest));
+/// The image that an entry of a layout signs by a tag of cosign. A copy of that image includes the signature.
+fn signed_image(name: &Name) -> Option<Digest> {
+    match &name.reference {
+        Some(Reference::Tag(tag)) => cosign::subject(tag.as_str()),
+        Some(Reference::Digest(_)) | None => None,
     }
-    Ok(images)
 }
 
 pub(crate) async fn import(node: &Node, command: Import) -> anyhow::Result<ExitCode> {
@@ -210,10 +285,12 @@ pub(crate) async fn import(node: &Node, command: Import) -> anyhow::Result<ExitC
         Usage(format!("{prefix} cannot begin the name of a repository"))
     );
     let layout = Layout::open_within(&file, max_unpacked_mib.saturating_mul(1 << 20)).await?;
-    let mut images = images_of(&layout).await?;
+    let mut images = layout.images();
+    images.sort_by_key(|(name, _)| signed_image(name).is_some());
     ensure!(!images.is_empty(), "{} has no image", file.display());
     ensure!(
-        whole_name.is_none() || images.iter().all(|(_, digest)| *digest == images[0].1),
+        whole_name.is_none()
+            || images.iter().all(|(name, digest)| *digest == images[0].1 || signed_image(name).is_some()),
         Usage(format!("{} has several images: write a prefix without a tag", file.display()))
     );
     if whole_name.is_some() {
@@ -224,6 +301,9 @@ pub(crate) async fn import(node: &Node, command: Import) -> anyhow::Result<ExitC
     // A file has no push times. A tag that the command names is a new one.
     job.pushed = whole_name.is_none().then_some(UNKNOWN_PUSH_TIME);
     for (name, digest) in images {
+        if signed_image(&name).is_some_and(|image| job.has_visited(&name.repository, image)) {
+            continue;
+        }
         let own = if Layout::is_named(&name.repository) { name.repository.as_str() } else { "" };
         let repository = format!("{prefix}/{own}").trim_matches('/').parse().ok();
         let prefixed = repository.map(|repository| Name {
@@ -238,11 +318,12 @@ pub(crate) async fn import(node: &Node, command: Import) -> anyhow::Result<ExitC
             );
             continue;
         };
-        if matches!(to.reference, Some(Reference::Digest(_))) && whole_name.is_none() {
-            output::complain(&format!("{to} gets no tag; for a file with one image, write HOST/REPOSITORY:TAG"));
-        }
         let target = targets.get(&endpoint, &to.repository).await?;
         let result = job.copy(route(&layout, &name.repository, target, &to.repository), digest, &to, if_absent).await;
+        let is_untagged = matches!(to.reference, Some(Reference::Digest(_))) && whole_name.is_none();
+        if is_untagged && result.as_ref().is_ok_and(|document| document.manifest.subject.is_none()) {
+            output::complain(&format!("{to} gets no tag; for a file with one image, write HOST/REPOSITORY:TAG"));
+        }
         job.note(&to, result.map(|document| document.digest));
     }
     job.finish(node)

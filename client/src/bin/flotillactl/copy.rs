@@ -9,14 +9,19 @@ use clap::Args;
 use flotilla_client::{
     harbor::TagTimes,
     progress::{Done, Progress},
-    transfer::{self, Copier, Error, Head, Name, Remote, Route, Source, Tagging, Target, Totals},
+    transfer::{self, Copied, Copier, Error, Head, Name, Remote, Route, Source, Tagging, Target, Totals},
 };
 use flotilla_proto::{
     metadata::UNKNOWN_PUSH_TIME,
     oci::{Digest, Reference, RepositoryName, Tag, platform},
 };
 use serde::Serialize;
-use std::{collections::BTreeSet, pin::pin, process::ExitCode, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    pin::pin,
+    process::ExitCode,
+    time::Duration,
+};
 
 /// Time between two updates of the bar.
 const TICK: Duration = Duration::from_millis(200);
@@ -51,6 +56,10 @@ pub(crate) struct Platforms {
 }
 
 impl Platforms {
+    pub(crate) fn are_all(&self) -> bool {
+        self.platform.is_empty()
+    }
+
     pub(crate) fn copier(self) -> Copier {
         Copier::new(None).with_platforms(self.platform)
     }
@@ -61,6 +70,8 @@ pub(crate) struct Job {
     copier: Copier,
     progress: Progress,
     images: Vec<Outcome>,
+    /// The manifests whose attachments need no copy of their own, by their repositories at the source.
+    visited: HashMap<RepositoryName, HashSet<Digest>>,
     /// Sets a tag again that has the image already, so that a promotion counts for retention. An import must not: it would
     /// put all tags into the order of its file.
     renews_tags: bool,
@@ -121,17 +132,28 @@ async fn times_at(source: &Remote, repository: &RepositoryName, tag: &Tag) -> an
 
 impl Job {
     pub(crate) fn new(copier: Copier) -> Self {
-        Self { copier, progress: Progress::shown(), images: Vec::new(), renews_tags: false, pushed: None }
+        Self {
+            copier,
+            progress: Progress::shown(),
+            images: Vec::new(),
+            visited: HashMap::new(),
+            renews_tags: false,
+            pushed: None,
+        }
     }
 
     /// Copies an image to the reference of `name`, while it shows the progress.
     pub(crate) async fn copy(
-        &self,
+        &mut self,
         route: Route<'_>,
         digest: Digest,
         name: &Name,
         if_absent: bool,
     ) -> anyhow::Result<transfer::Document> {
+        // If the image fails, its signatures are left out, too.
+        let visited = self.visited.entry(route.from.clone()).or_default();
+        visited.insert(digest);
+
         let tagging = match &name.reference {
             Some(Reference::Tag(tag)) => {
                 let present = route.target.resolve(route.to, &Reference::Tag(tag.clone())).await?;
@@ -152,13 +174,27 @@ impl Job {
             (pin!(self.copier.copy_or_reduce(route, digest, tagging)), tokio::time::interval(TICK));
         loop {
             tokio::select! {
-                copied = &mut copy => return Ok(copied?),
+                copied = &mut copy => {
+                    let Copied { document, manifests } = copied?;
+                    visited.extend(manifests);
+                    return Ok(document);
+                }
                 _ = ticks.tick() => {
                     let Totals { bytes, wanted, .. } = self.copier.meter().totals();
                     self.progress.set("copying", Done::Bytes(bytes, wanted));
                 }
             }
         }
+    }
+
+    /// True if this image of the source has been copied together with its attachments, or has failed.
+    pub(crate) fn has_visited(&self, repository: &RepositoryName, image: Digest) -> bool {
+        self.visited.get(repository).is_some_and(|manifests| manifests.contains(&image))
+    }
+
+    /// The manifests for which [`Job::has_visited`] is true in any repository.
+    pub(crate) fn all_visited(&self) -> BTreeSet<Digest> {
+        self.visited.values().flatten().copied().collect()
     }
 
     pub(crate) fn has_success(&self) -> bool {

@@ -1,9 +1,11 @@
 //! Queries of the replication rules.
 
-use super::{Error, Table, View, decode, get, key, scan, state::sites};
+use super::state::{replication::synced_tag_key, sites};
+use super::{Error, Table, View, decode, get, key, prefix_end, scan};
 use flotilla_proto::oci::Reference;
 use flotilla_proto::wire::metadata as wire;
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
 
 impl View {
     /// The name of this cluster among sites. A restore does not change it.
@@ -53,6 +55,21 @@ impl View {
         let all = scan(self.tables(), Table::Replication, &[], usize::MAX)?.into_iter();
         all.map(|(entry, value)| Ok((String::from_utf8_lossy(&entry[1..]).into_owned(), decode(&entry, value)?)))
             .collect()
+    }
+
+    /// A tag as a rule last saw it at both sides.
+    pub fn synced_tag(&self, rule: &str, repository: &str, tag: &str) -> Result<Option<wire::SyncedTag>, Error> {
+        Ok(get(self.tables(), &synced_tag_key(rule, repository, tag))?)
+    }
+
+    /// The same for all tags of a repository, by name.
+    pub fn synced_tags(&self, rule: &str, repository: &str) -> Result<BTreeMap<String, wire::SyncedTag>, Error> {
+        let prefix = synced_tag_key(rule, repository, "");
+        let mut tags = BTreeMap::new();
+        for (entry, value) in self.tables.scan(&prefix, &prefix_end(&prefix), usize::MAX)? {
+            tags.insert(String::from_utf8_lossy(&entry[prefix.len()..]).into_owned(), decode(&entry, value)?);
+        }
+        Ok(tags)
     }
 
     /// All tasks of a rule, by repository and item. The leader limits their number.

@@ -2,7 +2,7 @@
 
 use super::{Error, RepositoryId, Table, View, damaged, get, key, keys, prefix_end, state};
 use flotilla_proto::{
-    oci::{Digest, content, cosign},
+    oci::{Digest, attachment, cosign},
     wire::metadata as wire,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,7 @@ impl View {
     /// The referrers and signatures that return with an image.
     fn attachments_of(&self, id: RepositoryId, image: &Digest) -> Result<Vec<Digest>, Error> {
         let mut attachments = self.referrers(id, image, None, usize::MAX)?;
-        for tag in cosign::tags(image).map(|(tag, _)| tag).chain(content::referrers_tag(image)) {
+        for tag in cosign::tags(image).map(|(tag, _)| tag).chain(attachment::exact_referrers_tag(image)) {
             attachments.extend(self.target_of_returning_tag(id, tag.as_str().as_bytes())?);
         }
         Ok(attachments)

@@ -152,27 +152,6 @@ impl Machine<'_> {
         Ok(1 + tags.len() + manifest.blobs.len())
     }
 
-    /// Adds `change` to the number of references to a blob that the repository does not have.
-    pub(super) fn count_missing(&mut self, repository: &[u8], digest: &[u8], change: i64) -> Result<(), TablesError> {
-        let record = key(Table::Missing, &[repository, digest]);
-        let references = self.get::<wire::Link>(&record)?.map_or(0, |missing| missing.references);
-        let references = references.checked_add_signed(change);
-        match references.ok_or_else(|| damaged("link of a manifest's blob", &record))? {
-            0 => self.delete(&record),
-            references => self.put(&record, &wire::Link { references, ..wire::Link::default() }),
-        }
-    }
-
-    /// Link for a blob that the repository gets now, with the references that cached manifests already have to it.
-    pub(super) fn take_missing(&mut self, repository: &[u8], digest: &[u8]) -> Result<wire::Link, TablesError> {
-        let record = key(Table::Missing, &[repository, digest]);
-        let missing: Option<wire::Link> = self.get(&record)?;
-        if missing.is_some() {
-            self.delete(&record)?;
-        }
-        Ok(missing.unwrap_or_default())
-    }
-
     pub(super) fn pause_upstream(&mut self, command: &wire::PauseUpstream) -> Applied {
         let wire::PauseUpstream { upstream, pause_ms, repository, reference } = command;
         if !is_name(upstream) || repository.len() > RepositoryName::MAX || reference.len() > RepositoryName::MAX {

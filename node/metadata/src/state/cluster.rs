@@ -5,7 +5,7 @@ use super::keys::{Table, key};
 use super::mutant::Mutant;
 use super::tables::TablesError;
 use crate::Outcome;
-use flotilla_proto::metadata::{NODE_ID_BASE, TICK_MAX_MS, VOTERS_MAX, supported_level};
+use flotilla_proto::metadata::{CONTENT_LEVEL, NODE_ID_BASE, TICK_MAX_MS, VOTERS_MAX, supported_level};
 use flotilla_proto::wire::metadata as wire;
 
 /// Maximum number of expired records of each kind removed per tick.
@@ -62,6 +62,9 @@ impl Machine<'_> {
         self.knows_level(command.level.max(1))?;
         let had_index = self.has_push_index();
         let had_locations = self.has_locations();
+        if self.cluster.feature_level < CONTENT_LEVEL && command.level >= CONTENT_LEVEL {
+            self.begin_foreign_layer_scan()?;
+        }
         self.cluster.feature_level = self.cluster.feature_level.max(command.level);
         if self.has_locations() && !had_locations {
             self.cluster.unlocated = key(Table::Link, &[]).into();

@@ -8,9 +8,9 @@ use super::records::{get, scan};
 use super::tables::{Tables, TablesError};
 use super::{cached::is_cached, running, sites};
 use bytes::Bytes;
-use flotilla_proto::metadata::{GC_DELAYS, HOUR_MS, IMAGE_COUNTS_LEVEL, ITEMS_MAX, WORK_MAX};
+use flotilla_proto::metadata::{CONTENT_LEVEL, GC_DELAYS, HOUR_MS, IMAGE_COUNTS_LEVEL, ITEMS_MAX, WORK_MAX};
 use flotilla_proto::{
-    oci::{Digest, Reference, content},
+    oci::{Digest, Reference, attachment},
     wire::metadata as wire,
 };
 use std::cell::OnceCell;
@@ -31,6 +31,8 @@ pub enum Hold {
     Home(String),
     /// registry:2 has it, and may have its clients.
     Adoption,
+    /// It has no tag, and refers to an image in another repository, like a signature that cosign stores apart.
+    SubjectElsewhere,
     /// It has no tag, but is in use until this time.
     Pulled(u64),
     /// A rollback or an undelete may need it until this time.
@@ -50,7 +52,7 @@ impl Hold {
     /// Replicated time at which it expires; `u64::MAX` if time alone does not end it.
     pub fn until(&self) -> u64 {
         match self {
-            Self::Runs(_) | Self::Adoption | Self::Home(_) => u64::MAX,
+            Self::Runs(_) | Self::Adoption | Self::Home(_) | Self::SubjectElsewhere => u64::MAX,
             Self::Pulled(until) | Self::Undo(until) | Self::Restored(until) | Self::Waits(until) => *until,
         }
     }
@@ -144,10 +146,29 @@ impl<'a> Holds<'a> {
         if manifest.tags > 0 {
             return Ok(restored);
         }
+        if self.cluster.feature_level >= CONTENT_LEVEL && self.has_subject_elsewhere(manifest)? {
+            return Ok(Some(Hold::SubjectElsewhere));
+        }
         let undo = Hold::Undo(self.undo_end(manifest)?);
         let used_until = self.used_until(manifest)?.max(self.platform_used_until(manifest)?);
         let holds = [self.wait(manifest).map(Hold::Waits), Some(undo), restored, used_until.map(Hold::Pulled)];
         Ok(holds.into_iter().flatten().max_by_key(Hold::until))
+    }
+
+    /// True for an untagged referrer whose subject is in another repository, or in the trash there. A referrer that has lost its
+    /// subject in this repository does not count: it goes with that copy of the image.
+    pub fn has_subject_elsewhere(&self, manifest: &wire::Manifest) -> Result<bool, TablesError> {
+        let is_untagged = matches!(manifest.waits, Some(Waits::UntaggedMono(_)));
+        let Some(subject) = manifest.subject.as_ref().filter(|_| is_untagged) else { return Ok(false) };
+
+        let mut is_elsewhere = false;
+        for table in [Table::Manifest, Table::Trash] {
+            if self.tables.get(&key(table, &[self.id, subject]))?.is_some() {
+                return Ok(false);
+            }
+            is_elsewhere |= !scan(self.tables, Table::Location, &[subject, &[table as u8]], 1)?.is_empty();
+        }
+        Ok(is_elsewhere)
     }
 
     /// The hold of a home that has not released the tag, or without one the manifest.
@@ -250,7 +271,7 @@ impl<'a> Holds<'a> {
     }
 
     /// The manifests that an index lists, also through other indexes; about [`ITEMS_MAX`] at most.
-    fn below(&self, manifest: &wire::Manifest) -> Result<BTreeMap<Bytes, wire::Manifest>, TablesError> {
+    pub fn below(&self, manifest: &wire::Manifest) -> Result<BTreeMap<Bytes, wire::Manifest>, TablesError> {
         let mut found = BTreeMap::new();
         let mut next = manifest.children.clone();
         let mut queued = next.len();
@@ -308,7 +329,7 @@ impl<'a> Holds<'a> {
         };
         let Some(manifest) = read(&digest)? else { return Ok(Vec::new()) };
         let own = self.sources(&digest, &manifest, tag)?;
-        match tag.and_then(content::subject).map(|image| image.to_bytes().into()).or(manifest.subject) {
+        match tag.and_then(attachment::named_after).map(|image| image.to_bytes().into()).or(manifest.subject) {
             Some(image) if own.is_empty() => self.sources(&image, &read(&image)?.unwrap_or_default(), None),
             _ => Ok(own),
         }

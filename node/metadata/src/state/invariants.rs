@@ -16,6 +16,7 @@ mod sum;
 mod walk;
 
 use super::cached::is_cached;
+use super::foreign_layers::is_foreign_layer;
 use super::keys::{Table, key, segment};
 use super::records::decode;
 use super::tables::{Tables, TablesError};
@@ -164,7 +165,8 @@ impl Check<'_> {
                 bodies += manifest.size;
                 for blob in manifest.blobs.iter().collect::<BTreeSet<_>>() {
                     let entry = key(Table::Missing, &[&repository.id, blob]);
-                    let is_missing = is_cached(&manifest) && self.tables.get(&entry)?.is_some();
+                    let may_be_missing = is_cached(&manifest) || is_foreign_layer(&manifest, blob);
+                    let is_missing = may_be_missing && self.tables.get(&entry)?.is_some();
                     if is_missing { missing.add(blob) } else { referenced.add(blob) }
                 }
                 Ok(())

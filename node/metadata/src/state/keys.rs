@@ -116,7 +116,7 @@ pub enum Table {
     RobotWarning = 0x6c,
     /// mono, repository, digest → nothing: cached manifests by their last use
     Used = 0x70,
-    /// repository, digest → `Link`: blobs that cached manifests reference, but the repository does not have
+    /// repository, digest → `Link`: foreign layers and blobs of cached manifests that the repository does not have
     Missing = 0x71,
     /// upstream → `Pause`
     Pause = 0x72,
@@ -154,6 +154,8 @@ pub enum Table {
     Tombstone = 0xb3,
     /// number → key of a tombstone
     TombstoneNumber = 0xb4,
+    /// rule, 0, name of a repository, 0, tag → `SyncedTag`
+    SyncedTag = 0xb5,
     /// repository, digest → `Scan`
     Scan = 0xc0,
     /// repository, digest → `Findings`

@@ -70,13 +70,14 @@ impl Machine<'_> {
     ) -> Result<(), TablesError> {
         let mut bytes = 0_i64;
         for digest in &manifest.blobs {
+            let uncounted = if manifest.uncounted { change } else { 0 };
             let Some(before) = self.blob_link(repository, digest)? else {
-                self.count_missing(repository, digest, change)?;
+                self.count_missing(repository, digest, change, uncounted)?;
                 continue;
             };
             let mut link = wire::Link {
                 references: before.references.saturating_add_signed(change),
-                uncounted: before.uncounted.saturating_add_signed(if manifest.uncounted { change } else { 0 }),
+                uncounted: before.uncounted.saturating_add_signed(uncounted),
                 held_mono: before.held_mono.max(self.removal.map_or(0, |removal| removal.until_mono)),
                 ..before
             };
@@ -91,6 +92,36 @@ impl Machine<'_> {
             bytes = bytes.saturating_add(self.put_link((repository, digest), is_counted(&before), link)?);
         }
         self.add_usage(repository, bytes)
+    }
+
+    /// Changes the counts of a blob that manifests reference, but the repository does not have.
+    pub(super) fn count_missing(
+        &mut self,
+        repository: &[u8],
+        digest: &[u8],
+        references: i64,
+        uncounted: i64,
+    ) -> Result<(), TablesError> {
+        let record = key(Table::Missing, &[repository, digest]);
+        let before: wire::Link = self.get(&record)?.unwrap_or_default();
+        let counts =
+            before.references.checked_add_signed(references).zip(before.uncounted.checked_add_signed(uncounted));
+        match counts.ok_or_else(|| damaged("link of a manifest's blob", &record))? {
+            (0, _) => self.delete(&record),
+            (references, uncounted) => {
+                self.put(&record, &wire::Link { references, uncounted, ..wire::Link::default() })
+            }
+        }
+    }
+
+    /// Link for a blob that the repository gets now, with the references that manifests already have to it.
+    fn take_missing(&mut self, repository: &[u8], digest: &[u8]) -> Result<wire::Link, TablesError> {
+        let record = key(Table::Missing, &[repository, digest]);
+        let missing: Option<wire::Link> = self.get(&record)?;
+        if missing.is_some() {
+            self.delete(&record)?;
+        }
+        Ok(missing.unwrap_or_default())
     }
 
     pub(super) fn touch_links(&mut self, command: &wire::TouchLinks) -> Applied {

@@ -75,6 +75,7 @@ impl Machine<'_> {
                 manifest
             }
         };
+        self.reference_foreign_layers(&repository.id, &mut manifest, &command.foreign_layers)?;
         for tag in &command.tags {
             self.move_tag(&mut repository, tag, digest, &mut manifest)?;
             if let Some(pushed_wall) = command.pushed_wall {
@@ -244,10 +245,11 @@ pub(super) fn is_well_formed(command: &wire::PutManifest) -> bool {
     is_name(&command.repository)
         && is_id(&command.new_repository_id)
         && items <= ITEMS_MAX
+        && command.foreign_layers.len() <= ITEMS_MAX
         && expectation
         && command.tags.iter().all(|tag| is_tag(tag))
         && [&command.digest].into_iter().chain(&command.subject).all(|digest| is_digest(digest))
-        && command.blobs.iter().chain(&command.children).all(|digest| is_digest(digest))
+        && command.blobs.iter().chain(&command.children).chain(&command.foreign_layers).all(|digest| is_digest(digest))
 }
 
 /// Sorts the digests and removes duplicates, so that each reference is counted once.

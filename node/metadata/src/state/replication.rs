@@ -11,6 +11,10 @@ fn done(count: u64) -> Applied {
     Ok(Outcome::Done(wire::Done { count }))
 }
 
+pub(crate) fn synced_tag_key(rule: &str, repository: &str, tag: &str) -> Vec<u8> {
+    key(Table::SyncedTag, &[rule.as_bytes(), b"\0", repository.as_bytes(), b"\0", tag.as_bytes()])
+}
+
 impl Machine<'_> {
     pub(super) fn save_replication(&mut self, command: &wire::SaveReplication) -> Applied {
         let rule = command.rule.as_bytes();
@@ -23,9 +27,10 @@ impl Machine<'_> {
             return done(0);
         }
         if command.progress.is_none() {
-            let tasks = scan(&*self.tables, Table::Task, &[rule, b"\0"], WORK_MAX)?;
-            tasks.iter().try_for_each(|(task, _)| self.delete(task))?;
-            if tasks.len() < WORK_MAX && before.version > 0 {
+            let mut records = scan(&*self.tables, Table::Task, &[rule, b"\0"], WORK_MAX)?;
+            records.extend(scan(&*self.tables, Table::SyncedTag, &[rule, b"\0"], WORK_MAX - records.len())?);
+            records.iter().try_for_each(|(record, _)| self.delete(record))?;
+            if records.len() < WORK_MAX && before.version > 0 {
                 self.delete(&entry)?;
             }
             return done(1);
@@ -41,6 +46,24 @@ impl Machine<'_> {
             &entry,
             &wire::Replication { version: before.version + 1, progress: command.progress.clone(), ..before },
         )?;
+        done(1)
+    }
+
+    pub(super) fn record_synced_tags(&mut self, command: &wire::RecordSyncedTags) -> Applied {
+        if command.changes.len() > WORK_MAX {
+            return Ok(UNSUPPORTED);
+        }
+        // The records are removed with that of their rule.
+        if self.tables.get(&key(Table::Replication, &[command.rule.as_bytes()]))?.is_none() {
+            return done(0);
+        }
+        for wire::SyncedTagChange { tag, synced } in &command.changes {
+            let entry = synced_tag_key(&command.rule, &command.repository, tag);
+            match synced {
+                Some(synced) => self.put(&entry, synced)?,
+                None => self.delete(&entry)?,
+            }
+        }
         done(1)
     }
 

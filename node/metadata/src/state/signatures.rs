@@ -1,14 +1,14 @@
 //! Signatures and attestations that cosign attaches to an image by a tag (`oci::cosign`). From [`SIGNATURES_LEVEL`] on, they follow
 //! their image as referrers do. When it is removed, the tags go to the trash, and their manifests are `lost` (`roots`). When it
 //! is undeleted or pushed again within the grace period, they return. A tag that was deleted by itself stays deleted.
-//! From feature level 5 on, the same holds for the tag that lists the referrers of an image (`oci::content`).
+//! From feature level 5 on, the same holds for the tag that lists the referrers of an image (`oci::attachment`).
 
 use super::apply::Machine;
 use super::keys::{Table, key};
 use super::tables::TablesError;
 use super::trash::GoesWith;
 use flotilla_proto::metadata::SIGNATURES_LEVEL;
-use flotilla_proto::oci::{Digest, Tag, content, cosign};
+use flotilla_proto::oci::{Digest, Tag, attachment, cosign};
 use flotilla_proto::wire::metadata as wire;
 
 impl Machine<'_> {
@@ -17,7 +17,7 @@ impl Machine<'_> {
             return Vec::new();
         }
         let Some(image) = Digest::from_bytes(image) else { return Vec::new() };
-        let referrers = content::referrers_tag(&image).filter(|_| self.has_removal_level());
+        let referrers = attachment::exact_referrers_tag(&image).filter(|_| self.has_removal_level());
         cosign::tags(&image).map(|(tag, _)| tag).chain(referrers).collect()
     }
 

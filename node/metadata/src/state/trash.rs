@@ -3,6 +3,7 @@
 
 use super::apply::{Applied, Machine};
 use super::cached::is_cached;
+use super::foreign_layers::required_blobs;
 use super::keys::{Table, key, queued, split_queued};
 use super::manifests::MANIFEST_UNKNOWN;
 use super::mutant::Mutant;
@@ -107,7 +108,8 @@ impl Machine<'_> {
             Some(live) => live,
             None => {
                 let kept = trashed.manifest.unwrap_or_default();
-                if let Some(rejected) = self.missing(Some(&id), &kept.blobs, &kept.children, trashed.sparse)? {
+                let required = required_blobs(&kept);
+                if let Some(rejected) = self.missing(Some(&id), &required, &kept.children, trashed.sparse)? {
                     return Ok(Outcome::ManifestRejected(rejected));
                 }
                 if let Some(refusal) = self.check_room(command.guard.as_ref(), &id, &kept.blobs, &kept.children, 0)? {

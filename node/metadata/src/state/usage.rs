@@ -145,7 +145,7 @@ impl Machine<'_> {
         self.cluster.keeping.as_ref().is_some_and(|it| it.uncounted.is_empty() || record < &it.uncounted[..])
     }
 
-    /// Writes the link to a blob whose record may not exist yet. Cached manifests may reference it already.
+    /// Writes the link to a blob whose record may not exist yet. Manifests may reference it already.
     pub(super) fn put_new_link(
         &mut self,
         id: &[u8],
@@ -189,10 +189,13 @@ impl Machine<'_> {
         }
         manifest.uncounted = uncounted;
         let mut bytes = 0_i64;
+        let change = if uncounted { 1 } else { -1 };
         for digest in &manifest.blobs {
-            let link = self.blob_link(id, digest)?.ok_or_else(|| damaged("link of a manifest's blob", digest))?;
-            let changed =
-                wire::Link { uncounted: link.uncounted.saturating_add_signed(if uncounted { 1 } else { -1 }), ..link };
+            let Some(link) = self.blob_link(id, digest)? else {
+                self.count_missing(id, digest, 0, change)?;
+                continue;
+            };
+            let changed = wire::Link { uncounted: link.uncounted.saturating_add_signed(change), ..link };
             bytes = bytes.saturating_add(self.put_link((id, digest), is_counted(&link), changed)?);
         }
         if !uncounted && self.has_removal_level() {

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     auth::{
         Caller,
-        confirmation::{retention, weigh},
+        confirmation::{matches_digest_tags, retention, weigh},
         document::Document,
         plan::{Change, DocumentPlan},
         records::Error,
@@ -133,6 +133,8 @@ impl Steward<'_> {
 
         record.retention_version =
             if retention(&record) == retention(&in_force) { in_force.retention_version } else { record.version };
+        let level = self.records.metadata.view()?.cluster()?.feature_level;
+        record.retention_matches_digest_tags = matches_digest_tags(&record, &in_force, level);
         let name = name.to_owned();
         let finish = move |view: &View| {
             forecast(view, &name, &in_force, &record, &mut plan)?;

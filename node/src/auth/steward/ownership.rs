@@ -113,6 +113,7 @@ impl OwnershipChange {
         let mut record = document.record(text, in_force.version + 1);
         record.retention_version =
             if retention(&record) == retention(in_force) { in_force.retention_version } else { record.version };
+        record.retention_matches_digest_tags = in_force.retention_matches_digest_tags;
         record.assignment = Some(self.next_assignment(in_force.assignment.clone().unwrap_or_default(), now_wall));
         record.applied_wall = clock::wall_ms();
         record

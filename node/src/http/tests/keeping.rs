@@ -55,8 +55,19 @@ async fn no_way_changes_an_immutable_tag() {
     for (tag, body) in [("v1", &same), ("v2-rc1", &same), ("a-rc", &same)] {
         cluster.put(&path(tag), &[], body.clone()).await.expect(201);
     }
-    for (ending, body) in [(".sig", &same), (".sig", &other), ("", &same), ("", &other)] {
-        cluster.put(&path(&format!("sha256-{}{ending}", first.hex())), &[], body.clone()).await.expect(201);
+    let [list, other_list] = ["first", "second"].map(|name| {
+        let media_type = "application/vnd.oci.image.index.v1+json";
+        json!({"schemaVersion": 2, "mediaType": media_type, "manifests": [], "annotations": {"name": name}})
+    });
+    for list in [list, other_list] {
+        let headers = [("content-type", "application/vnd.oci.image.index.v1+json")];
+        cluster
+            .send(Method::PUT, &path(&format!("sha256-{}", first.hex())), &headers, list.to_string())
+            .await
+            .expect(201);
+    }
+    for body in [&same, &other] {
+        cluster.put(&path(&format!("sha256-{}.sig", first.hex())), &[], body.clone()).await.expect(201);
     }
     let mut said = vec![
         denied(cluster.put(&path("v1"), &[], other.clone()).await),

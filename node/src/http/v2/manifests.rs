@@ -186,7 +186,7 @@ fn headers_of(asked: &HeaderMap, manifest: &Manifest) -> Result<Response<Body>, 
 }
 
 /// end-7: pushes a manifest; a push by digest can also set tags. `If-Match` and `If-None-Match` are compared with the current
-/// target of the reference.
+/// target of the reference; for a push by digest with one tag, with that of the tag.
 pub async fn put(request: &Context<'_>, name: &RepositoryName, reference: &Reference) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
     let fields = &request.head.headers;

@@ -6,14 +6,16 @@ use crate::{
     metadata::{self, View, state::sites::is_home},
 };
 use flotilla_proto::{
-    metadata::{HOUR_MS, WORK_MAX},
-    oci::{Digest, Reference, RepositoryName, content::subject},
+    metadata::{CONTENT_LEVEL, HOUR_MS, WORK_MAX},
+    oci::{Digest, Reference, RepositoryName, attachment::named_after},
     wire::metadata::{self as wire, ActorKind, EventKind, TaskState},
 };
 use sha2::{Digest as _, Sha256};
 
 /// Time between two comparisons with a foreign target, if the rule has no `interval`.
 const INTERVAL_MS: u64 = 6 * HOUR_MS;
+/// Number of the indexes of a pushed manifest that are synced at once. The next comparison covers further ones.
+const PARENTS_MAX: usize = 16;
 
 impl RuleRun<'_> {
     pub(super) fn follow_settings(&mut self) -> anyhow::Result<()> {
@@ -34,6 +36,10 @@ impl RuleRun<'_> {
         }
         if rule.untagged {
             hash.update("untagged");
+        }
+        // The full sync that this starts writes the first records of `synced_tags`.
+        if self.now.feature_level >= CONTENT_LEVEL {
+            hash.update("synced tags");
         }
         let settings = hex::encode(&hash.finalize()[..8]);
         let cluster_id = self.now.store.clone().unwrap_or_default().cluster_id;
@@ -155,7 +161,7 @@ impl RuleRun<'_> {
         let confirmed = rule.failover && actor.is_some_and(|actor| actor.kind() == ActorKind::Retention);
         let deleted = wire::Task { deleted_wall: Some(event.at_wall), confirmed, ..Default::default() };
         match (event.kind(), event.tag.parse().ok().map(Reference::Tag), digest) {
-            (_, Some(_), _) if !rule.has_tag(&event.tag) && subject(&event.tag).is_none() => {}
+            (_, Some(_), _) if !rule.has_tag(&event.tag) && named_after(&event.tag).is_none() => {}
             (EventKind::DeleteTag, Some(tag), _) if rule.deletes => self.add(sync(tag), deleted),
             (
                 EventKind::DeleteTag | EventKind::PushManifest | EventKind::UndeleteManifest | EventKind::UndeleteTag,
@@ -169,13 +175,25 @@ impl RuleRun<'_> {
             (EventKind::UndeleteRepository, ..) => self.add(Job::Compare(name.clone()), wire::Task::default()),
             _ => {}
         }
-        if let (EventKind::PushManifest | EventKind::UndeleteManifest, Some(digest)) = (event.kind(), digest)
-            && let Some(record) = view.repository(name)?
-            && let Some(subject) =
-                view.manifest(record.id, &digest)?.and_then(|manifest| Digest::from_bytes(&manifest.subject?))
-            && (is_foreign || rule.has_all_images())
-        {
-            self.add(sync(Reference::Digest(if is_foreign { subject } else { digest })), wire::Task::default());
+
+        let is_new_manifest = matches!(event.kind(), EventKind::PushManifest | EventKind::UndeleteManifest);
+        let Some(digest) = digest.filter(|_| is_new_manifest) else { return Ok(()) };
+        let Some(id) = view.repository(name)?.map(|repository| repository.id) else { return Ok(()) };
+        let subject = view.manifest(id, &digest)?.and_then(|manifest| Digest::from_bytes(&manifest.subject?));
+        let mut changed = Vec::new();
+        if is_foreign {
+            // The copy of an image brings its new referrers, and the platforms and foreign layers that were pushed after it.
+            changed.extend(view.parents(id, &digest, PARENTS_MAX)?);
+            match subject {
+                Some(subject) if view.manifest(id, &subject)?.is_some() => changed.push(subject),
+                Some(_) => changed.push(digest),
+                None => {}
+            }
+        } else if subject.is_some() && rule.has_all_images() {
+            changed.push(digest);
+        }
+        for manifest in changed {
+            self.add(sync(Reference::Digest(manifest)), wire::Task::default());
         }
         Ok(())
     }

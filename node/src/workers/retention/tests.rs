@@ -5,6 +5,7 @@ mod harbor;
 mod histories;
 mod random;
 mod removals;
+mod shapes;
 mod world;
 
 use super::*;

@@ -71,6 +71,13 @@ impl Check<'_> {
                 manifest.blobs.iter().filter(|_| manifest.uncounted).for_each(|blob| uncounted.add(blob));
                 Ok(())
             })?;
+            let mut uncounted_missing = uncounted.clone().counts();
+            each(tables, Table::Missing, &[&id], |digest, link: wire::Link| {
+                self.expect(uncounted_missing.of(digest) == link.uncounted, || {
+                    format!("{name} has a wrong count of references by deleted images to a missing blob")
+                });
+                Ok(())
+            })?;
             let (mut uncounted, mut bytes) = (uncounted.counts(), 0);
             let mut loose = 0;
             each(tables, Table::Link, &[&id], |digest, link: wire::Link| {

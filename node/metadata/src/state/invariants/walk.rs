@@ -57,7 +57,7 @@ pub(super) fn count(tables: &dyn Tables, table: Table, fields: &[&[u8]]) -> Resu
 
 /// Counts occurrences of digests. It stores only the first bytes of each digest, which are enough to tell digests apart, in a
 /// sorted list instead of a tree.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Tally(Vec<[u8; Tally::BYTES]>);
 
 impl Tally {

@@ -2,6 +2,7 @@
 //! their layers, or with a leaked secret. Nothing protects an image here, because it is gone either way.
 
 use super::{TrashIndex, each};
+use crate::state::foreign_layers::required_blobs;
 use crate::state::{
     apply::{Machine, offline},
     keys::{Table, key, split_timed},
@@ -118,7 +119,7 @@ impl Machine<'_> {
         let mut check = |digest: &[u8], manifest: wire::Manifest| {
             let digest = Bytes::copy_from_slice(digest);
             let is_named = purges.images.contains(&(repository.name.clone(), digest.clone()));
-            if is_named || manifest.blobs.iter().any(|blob| purges.blobs.contains(blob)) {
+            if is_named || required_blobs(&manifest).iter().any(|blob| purges.blobs.contains(blob)) {
                 found.push(digest);
             }
             Ok(true)

@@ -105,7 +105,8 @@ impl Machine<'_> {
         let Some(tag) = self.deleted_tag(id, name)? else { return Ok(()) };
 
         // An image that stays in the trash must come back with its tags and its signatures.
-        let signed = flotilla_proto::oci::content::subject(&String::from_utf8_lossy(name)).filter(|_| tag.with_subject);
+        let signed =
+            flotilla_proto::oci::attachment::named_after(&String::from_utf8_lossy(name)).filter(|_| tag.with_subject);
         let image = signed.map_or(tag.digest, |signed| signed.to_bytes().into());
         let image_stays = self.deleted_manifest(id, &image)?.is_some();
 

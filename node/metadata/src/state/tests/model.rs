@@ -353,6 +353,8 @@ impl Model {
             | Command::SetRobot(_)
             | Command::UpdateRobot(_)
             | Command::WarnOfExpiry(_)
+            | Command::ReferenceForeignLayers(_)
+            | Command::RecordSyncedTags(_)
             | Command::SetUsers(_)
             | Command::UseRobots(_)
             | Command::BeginLogin(_)

@@ -110,7 +110,7 @@ impl Site {
         let view = cluster.metadata.view().unwrap();
         let rules = cluster.registries[0].rules(&view, repository).unwrap();
         for tag in TAGS {
-            effects.immutable.extend(rules.immutable(repository, tag).map(|_| tag));
+            effects.immutable.extend(rules.immutable(&view, repository, tag).map(|_| tag));
             let answer = self.stage.get(&basic("ann", "secret"), &format!("/v2/{repository}/manifests/{tag}")).await;
             if answer.status != 200 {
                 blocked(answer);

@@ -254,7 +254,7 @@ async fn a_translation_keeps_every_image_that_harbor_keeps() {
                 |rule: &Rule| [&rule.repositories, &rule.tags].iter().any(|it| INEXACT.contains(&it.pattern));
             for tag in TAGS {
                 let at_harbor = immutable.iter().any(|rule| rule.covers(repository) && rule.tags.selects(tag));
-                let is_immutable = rules_here.immutable(&name, tag).is_some();
+                let is_immutable = rules_here.immutable(&world.view(), &name, tag).is_some();
                 let is_widened = is_immutable && immutable.iter().any(is_inexact);
                 assert!(is_immutable == at_harbor || is_widened, "seed {seed}: {name}:{tag} under\n{keys}");
             }

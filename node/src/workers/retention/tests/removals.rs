@@ -6,7 +6,7 @@ use crate::running::RunningImages;
 use flotilla_proto::{
     admin::{keeping::UndeleteRepository, running},
     metadata::GC_DELAYS,
-    oci::content::referrers_tag,
+    oci::attachment::referrers_tag,
 };
 
 const STRICTEST: &str = "retention: [{repositories: '**', tags: '*', pushed: 1s, untagged: 1s}]\nundo: 2d";
@@ -250,7 +250,7 @@ async fn an_undeleted_tag_pushes_no_newer_one_out_and_outlasts_other_changes_of_
 #[tokio::test(start_paused = true)]
 async fn the_list_of_referrers_goes_and_returns_with_its_image() {
     let world = World::new();
-    let [list, namesake] = [1, 2].map(|image| referrers_tag(&digest(image)).unwrap().to_string());
+    let [list, namesake] = [1, 2].map(|image| referrers_tag(&digest(image)).to_string());
     world.push_builds(1..3);
     world.sign("app", 1);
     let children = vec![stored(World::attached(1)[1])];

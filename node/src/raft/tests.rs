@@ -1,6 +1,7 @@
 //! Tests of clusters with real stores in one process, connected over loopback.
 
 pub(crate) mod cluster;
+mod copies;
 mod damage;
 mod divergence;
 mod events;

@@ -175,7 +175,7 @@ impl Check<'_> {
         if self.host.sources.witness.is_none() || self.opened.store.is_none() || self.has_leader(heard).await {
             return Ok(None);
         }
-        let (archive, after) = match self.consult(heard).await? {
+        let (archive, after) = match self.consult().await? {
             Consulted::Agrees => return Ok(None),
             Consulted::Objects(wait) => return Ok(Some(wait)),
             Consulted::Differs(index) => {
@@ -253,11 +253,10 @@ impl Check<'_> {
     }
 
     /// Asks the blob store, unless its last answer is recent.
-    async fn consult(&mut self, heard: &BTreeMap<u64, Heard>) -> Result<Consulted, Error> {
+    async fn consult(&mut self) -> Result<Consulted, Error> {
         if let Some((_, consulted)) = self.consulted.as_ref().filter(|(at, _)| at.elapsed() < CONSULT_AGAIN) {
             return Ok(consulted.clone());
         }
-        let (witness, opened) = (self.host.sources.witness.clone(), self.opened.clone());
         if self.consulted.is_none() {
             let reason = "comparing the metadata with the blob store; nothing can be pushed until the store answers";
             self.host.wait.store(Some(Arc::new(Wait {
@@ -267,38 +266,71 @@ impl Check<'_> {
                 soundness: Soundness::Unchecked,
             })));
         }
-        // Otherwise a member that runs would answer the call.
-        let have_all_moved = self.old_address().is_some() && heard.values().all(|heard| heard.answer.role.is_empty());
-        let consult = async move {
-            let (Some(witness), Some(store)) = (witness, &opened.store) else { return Ok(Consulted::Agrees) };
-            let archive = match witness.consult(store).await {
-                Ok(archive) => archive,
-                Err(Objection::Wait(reason)) => return Ok(Consulted::Objects(Wait::because(reason))),
-                Err(Objection::Replaced(reason)) => {
-                    return Ok(Consulted::Objects(Wait::with_remedies(reason, IF_REPLACED)));
-                }
-                Err(Objection::Away(reason)) => return Ok(Consulted::Objects(store_is_away(reason))),
-                Err(Objection::Fail(reason)) => return Err(Error::WrongStore(reason)),
-            };
-            let Some(archive) = archive else { return Ok(Consulted::Agrees) };
-            let applied = opened.state.position().applied;
-            let consulted = match witness::examine(&opened.log, applied, &archive).await {
-                Ok(Finding::Current) => Consulted::Agrees,
-                Ok(Finding::Behind(after)) => Consulted::IsAhead(Arc::new(archive), after),
-                Ok(Finding::Diverged(index)) => Consulted::Differs(index),
-                Err(failure) => return obstacle(failure).map(Consulted::Objects),
-            };
-            // A copy of a cluster that still runs was made while it ran, or is behind it.
-            let may_be_copy = opened.was_running || !matches!(consulted, Consulted::Agrees);
-            if may_be_copy && (have_all_moved || opened.membership.nodes().count() == 1) {
-                let alone = witness.ensure_alone(store).await.map_err(Wait::because);
-                return Ok(alone.map_or_else(Consulted::Objects, |()| consulted));
-            }
-            Ok(consulted)
+
+        // A copy of a cluster that still runs was made while it ran, or is behind it.
+        let consulted = match self.compare_with_archive().await? {
+            None => Consulted::Agrees,
+            Some(Consulted::Objects(wait)) => Consulted::Objects(wait),
+            Some(Consulted::Agrees) if !self.opened.was_running => Consulted::Agrees,
+            Some(compared) => self.wait_as_copy().await?.map_or(compared, Consulted::Objects),
         };
-        let consulted = self.outside(consult).await?;
         self.consulted = Some((Instant::now(), consulted.clone()));
         Ok(consulted)
+    }
+
+    /// Compares the log with the archive. `None` if there is no archive.
+    async fn compare_with_archive(&self) -> Result<Option<Consulted>, Error> {
+        let (witness, opened) = (self.host.sources.witness.clone(), self.opened.clone());
+        let compare = async move {
+            let (Some(witness), Some(store)) = (witness, &opened.store) else { return Ok(None) };
+            let objects = |wait| Some(Consulted::Objects(wait));
+            let archive = match witness.consult(store).await {
+                Ok(Some(archive)) => archive,
+                Ok(None) => return Ok(None),
+                Err(Objection::Wait(reason)) => return Ok(objects(Wait::because(reason))),
+                Err(Objection::Replaced(reason)) => return Ok(objects(Wait::with_remedies(reason, IF_REPLACED))),
+                Err(Objection::Away(reason)) => return Ok(objects(store_is_away(reason))),
+                Err(Objection::Fail(reason)) => return Err(Error::WrongStore(reason)),
+            };
+
+            let applied = opened.state.position().applied;
+            match witness::examine(&opened.log, applied, &archive).await {
+                Ok(Finding::Current) => Ok(Some(Consulted::Agrees)),
+                Ok(Finding::Behind(after)) => Ok(Some(Consulted::IsAhead(Arc::new(archive), after))),
+                Ok(Finding::Diverged(index)) => Ok(Some(Consulted::Differs(index))),
+                Err(failure) => obstacle(failure).map(objects),
+            }
+        };
+        self.outside(compare).await
+    }
+
+    /// Calls the cluster through the blob store. Returns the reason to wait if it answers from somewhere else.
+    ///
+    /// Every node that runs Raft answers such a call, and the answer does not name it. So an answer only shows that this
+    /// data directory is a copy while none of the members that this node reaches runs Raft.
+    async fn wait_as_copy(&self) -> Result<Option<Wait>, Error> {
+        let (Some(witness), Some(store)) = (self.host.sources.witness.clone(), self.opened.store.clone()) else {
+            return Ok(None);
+        };
+        let is_only_member = self.opened.membership.nodes().count() == 1;
+        let has_moved = self.old_address().is_some();
+        if !(is_only_member || has_moved) || self.reaches_running_member(Duration::ZERO).await {
+            return Ok(None);
+        }
+
+        let call = async move { Ok(witness.ensure_alone(&store).await) };
+        let Err(reason) = self.outside(call).await? else { return Ok(None) };
+
+        // The call takes seconds. A member may have started Raft meanwhile, at an address that this node has yet to find.
+        if self.reaches_running_member(SILENT_WAIT).await {
+            return Ok(None);
+        }
+        Ok(Some(Wait::because(reason)))
+    }
+
+    /// True if another member answers within `patience`, and has started Raft.
+    async fn reaches_running_member(&self, patience: Duration) -> bool {
+        self.ask(patience).await.values().any(|heard| !heard.answer.role.is_empty())
     }
 
     /// Completes the log from the archive. Returns the reason to wait if that fails.

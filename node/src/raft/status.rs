@@ -46,7 +46,7 @@ pub struct Status {
     pub committed_index: u64,
     /// Index of the last entry purged from its log.
     pub purged_index: u64,
-    /// All nodes, by id.
+    /// All nodes, by id. After a barrier, they include every change that was acknowledged before it.
     pub nodes: Vec<Node>,
 }
 
@@ -70,7 +70,12 @@ pub(super) fn of(host: &Host) -> Status {
     let Some(parts) = host.parts() else { return Status { name, disk_id, role: "starting", ..Status::default() } };
     let replica = &parts.replica;
     let metrics = replica.raft.metrics().borrow_watched().clone();
-    let membership = metrics.membership_config.membership();
+
+    // openraft publishes its metrics only after it has passed entries on to the state, and a barrier waits for the state.
+    let applied = replica.state.position().membership;
+    let has_old_metrics = applied.log_id() > metrics.membership_config.log_id();
+    let membership = if has_old_metrics { applied.membership() } else { metrics.membership_config.membership() };
+
     let voters: Vec<u64> = membership.voter_ids().collect();
     let nodes = membership.nodes().map(|(id, info)| Node {
         id: *id,

@@ -14,7 +14,7 @@ use std::{
     net::IpAddr,
     path::Path,
 };
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 /// Cost of the hash that is verified for unknown users, if the file has no hashes.
 const COST: u32 = 10;
@@ -70,7 +70,7 @@ impl Users for Htpasswd {
             Some(hash) => (hash, true),
             None => (&users.stand_in, false),
         };
-        let matches = move |password: &str, hash: &str| bcrypt::verify(password, hash).unwrap_or(false) && known;
+        let matches = move |password: &str, hash: &str| verify_bcrypt(password, hash) && known;
         self.checks.verify(user, password, client, hash, matches).await
     }
 
@@ -163,6 +163,13 @@ pub(super) fn stand_in(cost: u32) -> String {
     let [salt, hash] =
         [&rand::random::<[u8; 16]>()[..], &rand::random::<[u8; 32]>()[..23]].map(|b| bcrypt::BASE_64.encode(b));
     format!("$2b${cost:02}${salt}{hash}")
+}
+
+/// True if the password matches the hash. Blocks for a time that depends only on the cost of the hash.
+pub(super) fn verify_bcrypt(password: &str, hash: &str) -> bool {
+    let Ok(matches) = bcrypt::verify(password, hash) else { return false };
+    debug!(cost = bcrypt_cost(hash), "computed a bcrypt hash");
+    matches
 }
 
 /// See [`Users::stamp`]. It is of no use without the salt in the hash.

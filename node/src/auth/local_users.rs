@@ -10,7 +10,7 @@ use super::{
     NotVerified, Users,
     foreign::OWN_SECRET,
     harbor_hash::HarborHash,
-    htpasswd::{stamp_of, stand_in},
+    htpasswd::{stamp_of, stand_in, verify_bcrypt},
     password_checks::PasswordChecks,
     records::{Error, Records, unavailable},
 };
@@ -106,7 +106,7 @@ impl LocalUsers {
         let hash = record.map_or(&self.0.stand_in, |record| &record.password_hash);
         let is_right = |password: &str, hash: &str| match HarborHash::parse(hash) {
             Some(imported) => imported.matches(password),
-            None => bcrypt::verify(password, hash).unwrap_or(false),
+            None => verify_bcrypt(password, hash),
         };
         self.0.checks.verify(user, password, client, hash, is_right).await
     }

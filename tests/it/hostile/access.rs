@@ -3,7 +3,7 @@
 
 use super::*;
 use base64::{Engine, engine::general_purpose::STANDARD};
-use flotilla_tests::wait_for;
+use flotilla_tests::{cluster::Builder, wait_for};
 use std::{
     path::Path,
     time::{Duration, Instant},
@@ -14,6 +14,7 @@ use tempfile::TempDir;
 const HASH: &str = "$2y$05$IUvrYueQ0/0iDd1.gEnZT.tC1hGktlQB/lqOYIM83XXcaGD2CKVTS";
 /// The same password at a cost that can be measured.
 const SLOW_HASH: &str = "$2y$08$Bg2JvGEPqQGD4O/3sse3BO6tssrEdaDuuhNscUYZAaSh1GfWxKhmK";
+const SLOW_COST: u64 = 8;
 const RULES: &str = "access:
   tokens:
     enabled: true
@@ -34,9 +35,9 @@ fn write_users<'a>(file: &Path, names: impl IntoIterator<Item = &'a str>, hash: 
     std::fs::write(file, names.into_iter().map(|name| format!("{name}:{hash}\n")).collect::<String>()).unwrap();
 }
 
-async fn cluster(nodes: usize, file: &Path) -> Cluster {
+fn builder(nodes: usize, file: &Path) -> Builder {
     let sections = format!("auth:\n  htpasswd:\n    realm: tests\n    path: {}\n{RULES}", file.display());
-    Cluster::builder().nodes(nodes).sections(&sections).start().await.unwrap()
+    Cluster::builder().nodes(nodes).sections(&sections)
 }
 
 /// A cluster with several users, and an image of ann's.
@@ -55,7 +56,7 @@ async fn everybody_may_do_what_the_rules_say_and_nothing_else() {
     let file = dir.path().join("htpasswd");
     write_users(&file, ["ann", "bob", "carl", "dora", "emil", "fritz"], HASH);
     let [ann, bob, carl] = ["ann", "bob", "carl"].map(|user| basic(user, "secret"));
-    let run = Run::on(cluster(3, &file).await, &ann).await;
+    let run = Run::on(builder(3, &file).start().await.unwrap(), &ann).await;
     let digest = run.blob("ann/app", SECRET).await;
     let manifest = manifest(&digest, SECRET.len() as u64, &[]);
     run.ask(put_as(OCI_MANIFEST, "ann/app v1", &manifest).with(&ann), yes(201)).await;
@@ -320,41 +321,81 @@ impl Tenants {
     }
 }
 
-/// CVE-2023-20902: the time told who exists. The median of 24, each after one of the other kind.
-#[tokio::test]
-async fn an_unknown_user_takes_as_long_as_a_wrong_password() {
+/// A node that is not started, and 48 attempts with a wrong password: a path, a user, and true if that user exists.
+fn wrong_passwords(file: &Path) -> (Cluster, Vec<(&'static str, String, bool)>) {
     // Each user once, since every failure slows the next attempt of the same user down.
     let known: Vec<String> = (0..24).map(|number| format!("known{number}")).collect();
-    let dir = TempDir::new().unwrap();
-    let file = dir.path().join("htpasswd");
-    write_users(&file, known.iter().map(String::as_str), SLOW_HASH);
-    let cluster = cluster(1, &file).await;
-    let time = async |path: &str, user: &str| {
-        let mut wire = Wire::connect(&cluster.nodes[0].http).await.unwrap();
-        let start = Instant::now();
-        let answer = wire.exchange(&get(path).with(basic(user, "wrong"))).await.unwrap();
-        assert_eq!(answer.status, 401);
-        start.elapsed()
-    };
-    let (mut wrong, mut unknown) = (Vec::new(), Vec::new());
-    for (number, user) in known.iter().enumerate() {
-        // Both doors, and both orders.
+    write_users(file, known.iter().map(String::as_str), SLOW_HASH);
+
+    let mut attempts = Vec::new();
+    for (number, user) in known.into_iter().enumerate() {
+        // Both endpoints, and both orders.
         let path = if number % 2 == 0 { "/v2/" } else { "/auth/token" };
-        let stranger = format!("nobody{number}");
-        if number % 4 < 2 {
-            wrong.push(time(path, user).await);
-            unknown.push(time(path, &stranger).await);
-        } else {
-            unknown.push(time(path, &stranger).await);
-            wrong.push(time(path, user).await);
+        let mut pair = [(path, user, true), (path, format!("nobody{number}"), false)];
+        if number % 4 >= 2 {
+            pair.reverse();
         }
+        attempts.extend(pair);
     }
-    let median = |mut times: Vec<Duration>| {
-        times.sort();
-        times[times.len() / 2]
-    };
-    let (wrong, unknown) = (median(wrong), median(unknown));
-    println!("a wrong password takes {wrong:?}, an unknown user {unknown:?}");
-    let ratio = unknown.as_secs_f64() / wrong.as_secs_f64();
-    assert!((0.7..1.4).contains(&ratio), "a wrong password takes {wrong:?}, an unknown user {unknown:?}");
+    (builder(1, file).prepare().unwrap(), attempts)
+}
+
+/// Sends a wrong password, and returns the time until it is refused.
+async fn refusal_time(cluster: &Cluster, path: &str, user: &str) -> Duration {
+    let mut wire = Wire::connect(&cluster.nodes[0].http).await.unwrap();
+    let start = Instant::now();
+    let answer = wire.exchange(&get(path).with(basic(user, "wrong"))).await.unwrap();
+    assert_eq!(answer.status, 401);
+    start.elapsed()
+}
+
+/// CVE-2023-20902: the time told who exists. Nearly all of that time is bcrypt, so each attempt must compute exactly one hash, with
+/// the cost of those in the file.
+#[tokio::test]
+async fn an_unknown_user_takes_as_long_as_a_wrong_password() {
+    const HASHED: &str = "computed a bcrypt hash";
+    let dir = TempDir::new().unwrap();
+    let (mut cluster, attempts) = wrong_passwords(&dir.path().join("htpasswd"));
+    cluster.nodes[0].environment.push(("REGISTRY_LOG_LEVEL".to_owned(), "debug".to_owned()));
+    cluster.restart(0).await.unwrap();
+
+    for (count, (path, user, _)) in (1..).zip(&attempts) {
+        refusal_time(&cluster, path, user).await;
+        let log = cluster.nodes[0].wait_log_count(HASHED, count).await;
+        assert_eq!(log.matches(HASHED).count(), count, "after {user} at {path}");
+    }
+
+    // The log is complete once the node has stopped.
+    cluster.nodes[0].stop().await.unwrap();
+    let log = cluster.nodes[0].log_text();
+    let cost = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["cost"].as_u64();
+    let costs: Vec<_> = log.lines().filter(|line| line.contains(HASHED)).map(cost).collect();
+    assert_eq!(costs, vec![Some(SLOW_COST); attempts.len()]);
+}
+
+mod measurements {
+    use super::*;
+
+    /// Finds a difference outside of bcrypt, too. It compares the medians of 24 attempts.
+    #[tokio::test]
+    async fn the_time_of_a_refusal_does_not_tell_if_the_user_exists() {
+        let dir = TempDir::new().unwrap();
+        let (mut cluster, attempts) = wrong_passwords(&dir.path().join("htpasswd"));
+        cluster.restart(0).await.unwrap();
+
+        let (mut wrong, mut unknown) = (Vec::new(), Vec::new());
+        for (path, user, exists) in attempts {
+            let times = if exists { &mut wrong } else { &mut unknown };
+            times.push(refusal_time(&cluster, path, &user).await);
+        }
+
+        let median = |mut times: Vec<Duration>| {
+            times.sort();
+            times[times.len() / 2]
+        };
+        let (wrong, unknown) = (median(wrong), median(unknown));
+        println!("a wrong password takes {wrong:?}, an unknown user {unknown:?}");
+        let ratio = unknown.as_secs_f64() / wrong.as_secs_f64();
+        assert!((0.7..1.4).contains(&ratio), "a wrong password takes {wrong:?}, an unknown user {unknown:?}");
+    }
 }

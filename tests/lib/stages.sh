@@ -265,7 +265,7 @@ build_releases() {
 
 stage_releases() { build_releases tests/golden/*/ && ignored=all run_tests --test=it --profile releases; }
 
-stage_soak() { build_releases tests/golden/166f87b && ignored=all run_tests --test=it --profile soak --no-capture; }
+stage_soak() { build_releases tests/golden/e437151 && ignored=all run_tests --test=it --profile soak --no-capture; }
 
 # with_dist COMMAND...: runs a measurement with programs that are optimised like those of the packages.
 with_dist() {

@@ -12,5 +12,6 @@ mod members;
 mod old_disks;
 mod reads;
 mod recover;
+mod replay;
 mod tls;
 mod token_keys;

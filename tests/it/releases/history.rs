@@ -10,6 +10,9 @@ use crate::lifecycle::{Load, replace};
 use flotilla_tests::{cluster::server, haproxy::Haproxy};
 use http::Method;
 
+/// The releases from this feature level on have recorded histories, which the tests of the metadata crate write and replay.
+const FIRST_LEVEL_WITH_HISTORY: u32 = 7;
+
 /// Folder with the source of a release, and its programs in `bin`.
 fn built(release: Release) -> PathBuf {
     PathBuf::from(std::env::var_os("FLOTILLA_RELEASES").expect("tests/run.sh releases sets it")).join(release.commit)
@@ -157,6 +160,12 @@ async fn each_release_has_its_golden_files() {
         if release.feature_level >= features::level6::LEVEL && is_due(features::level6::FILE) {
             features::level6::pack(release, &built(release).join("bin/flotilla")).await;
         }
+        if release.feature_level >= features::level7::LEVEL && is_due(features::level7::FILE) {
+            features::level7::pack(release, &built(release).join("bin/flotilla")).await;
+        }
+        if release.feature_level >= FIRST_LEVEL_WITH_HISTORY {
+            assert!(golden(release, "history.gz").exists(), "{release} lacks history.gz: see CONTRIBUTING.md");
+        }
         if is_due("interfaces.txt") {
             let lines = interfaces::of(&built(release), &built(release).join("bin"), release.feature_level).await;
             fs::write(golden(release, "interfaces.txt"), Vec::from_iter(lines).join("\n") + "\n").unwrap();
@@ -170,9 +179,16 @@ async fn pack(release: Release, nodes: usize) {
         prepare(Cluster::builder().hosts((201..204).map(|host| format!("127.0.0.{host}")).collect()), nodes);
     let upload = filled(&mut cluster, release).await;
     fs::write(cluster.dir().join("upload"), upload).unwrap();
-    // The last changes of a killed node are only in its log. After a stop, the archive has them all.
-    for (number, node) in cluster.nodes.iter_mut().enumerate() {
-        if release == RELEASES[0] && number == 0 { node.kill() } else { node.stop().await.unwrap() }
+
+    // The last changes of a killed node are only in its log. After a stop, the archive has them all; format 1 has no archive.
+    // The killed node goes last, so that its log reaches the states that the others have stored.
+    for node in &mut cluster.nodes[1..] {
+        node.stop().await.unwrap();
+    }
+    if nodes > 1 || release == RELEASES[0] {
+        cluster.nodes[0].kill();
+    } else {
+        cluster.nodes[0].stop().await.unwrap();
     }
     store_files(&cluster, &golden(release, &format!("{nodes}.tar.gz")));
 }
@@ -243,7 +259,7 @@ async fn rules_replicate_to_and_from_each_release() {
 
 #[tokio::test]
 #[ignore = "needs root, releases"]
-async fn a_volume_that_the_last_release_has_filled_recovers_without_growing() {
+async fn a_volume_that_a_release_without_purges_has_filled_recovers_without_growing() {
     let mut single = crate::storage::OnOneVolume::prepare("");
     single.cluster.nodes[0].program = built(RELEASES[4]).join("bin/flotilla");
     crate::purge::recover_full_volume(&mut single, |_| {}).await;

@@ -1,4 +1,4 @@
-//! Lists of what programs rely on: flags, keys, metrics, routes, JSON fields, and functions of the client crate.
+//! Lists of what programs rely on: flags, keys, metrics, routes and JSON fields.
 
 use super::*;
 use flotilla_tests::{
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 pub(super) type Lines = BTreeSet<String>;
 
 /// Lines of 792525d that a41fc3e has replaced by others. Programs that were written for that one need the later form.
-const REPLACED: [&str; 2] = ["function address", "json flotillactl why: .places[].manifest.tags[] string"];
+const REPLACED: [&str; 1] = ["json flotillactl why: .places[].manifest.tags[] string"];
 /// Fields that are only there at some moments.
 const PASSING: [&str; 1] = ["oldest_due_ms"];
 
@@ -33,7 +33,6 @@ pub(super) async fn of(source: &Path, bin: &Path, feature_level: u32) -> Lines {
         flags(bin, program, &mut lines).await;
     }
     documented(source, &mut lines);
-    functions(&source.join("client/src"), &mut lines);
     let folder = tempfile::tempdir().unwrap();
     let audit = folder.path().join("audit.log");
     let sections = format!("audit: {{enabled: true, path: {}}}\nevents: {{enabled: true}}\n", audit.display());
@@ -59,6 +58,9 @@ pub(super) async fn of(source: &Path, bin: &Path, feature_level: u32) -> Lines {
     }
     if feature_level >= features::level6::LEVEL {
         lines.extend(features::level6::interfaces::of(&bin.join("flotilla")).await);
+    }
+    if feature_level >= features::level7::LEVEL {
+        lines.extend(features::level7::interfaces::of(&bin.join("flotilla")).await);
     }
     lines
 }
@@ -95,22 +97,6 @@ fn documented(source: &Path, lines: &mut Lines) {
     for line in metrics.lines().filter(|line| line.starts_with("| `")) {
         let cells = cells(line);
         lines.extend(cells[0].split(", ").map(|name| format!("metric {name} {}", cells[1])));
-    }
-}
-
-/// Names of the public functions in a folder.
-fn functions(dir: &Path, lines: &mut Lines) {
-    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
-        match path.file_stem().unwrap().to_str().unwrap() {
-            // `platform` is public only for flotillactl.
-            "bin" | "platform" | "tests" => {}
-            _ if path.is_dir() => functions(&path, lines),
-            _ => {
-                let text = fs::read_to_string(&path).unwrap();
-                let public = text.lines().filter_map(|line| line.trim().strip_prefix("pub ")?.split_once("fn "));
-                lines.extend(public.map(|(_, rest)| format!("function {}", rest.split(['(', '<']).next().unwrap())));
-            }
-        }
     }
 }
 

@@ -23,12 +23,13 @@ use std::{
 };
 
 /// All releases, oldest first.
-const RELEASES: [Release; 5] = [
+const RELEASES: [Release; 6] = [
     Release { commit: "792525d", feature_level: 1 },
     Release { commit: "a41fc3e", feature_level: 3 },
     Release { commit: "3461b62", feature_level: 4 },
     Release { commit: "9f36b9c", feature_level: 5 },
     Release { commit: "166f87b", feature_level: 6 },
+    Release { commit: "e437151", feature_level: 7 },
 ];
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -149,6 +150,26 @@ async fn the_data_of_each_release_opens() {
         complete_upgrade(&cluster, release, &upload).await;
         content::assert_two_flipped_bits_are_found(&cluster).await;
         assert!(cluster.nodes.iter().all(|node| !node.data.join("damaged").exists()));
+    }
+}
+
+/// `raft::tests::replay` compares the history hashes of all golden logs. Here a whole node rebuilds its state from such a log.
+#[tokio::test]
+async fn a_node_without_its_state_replays_the_log_of_each_release() {
+    // Data of format 1 is converted, and then has no log.
+    for &release in &RELEASES[1..] {
+        println!("{release}");
+        let (mut cluster, _) = unpack(release, 3);
+        fs::remove_dir_all(cluster.nodes[1].data.join("state")).unwrap();
+        start_all(&mut cluster).await;
+
+        cluster.wait_equal_hash().await;
+        check(&cluster.nodes[1].client()).await;
+        for node in &mut cluster.nodes {
+            node.stop().await.unwrap();
+            assert!(!node.data.join("damaged").exists());
+            assert!(!node.log_text().contains("this data directory is a copy"), "{}", node.log_text());
+        }
     }
 }
 

@@ -2,11 +2,11 @@
 
 use super::*;
 
-pub(super) async fn applied_index(site: &Site) -> u64 {
+pub(super) async fn applied_index(site: &Registry) -> u64 {
     site.ask("status").await["applied_index"].as_u64().unwrap()
 }
 
-pub(super) async fn wait_for_snapshot_after(site: &Site, index: u64) {
+pub(super) async fn wait_for_snapshot_after(site: &Registry, index: u64) {
     site.until("backup status", |backup| backup["snapshot"]["index"].as_u64() > Some(index)).await;
 }
 

@@ -8,6 +8,7 @@ mod archive;
 pub(super) mod interfaces;
 pub(super) mod level5;
 pub(super) mod level6;
+pub(super) mod level7;
 mod logins;
 mod policy;
 mod provider;

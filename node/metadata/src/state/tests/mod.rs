@@ -5,6 +5,7 @@ mod events;
 mod model;
 mod purges;
 mod pushes;
+mod replay;
 mod rules;
 mod space;
 mod token_keys;

@@ -113,8 +113,10 @@ impl Site {
         }
 
         let node = &self.cluster.nodes[SURVIVOR];
-        until_problem(node, "flotillactl cluster upgrade").await;
-        node.ask(&["cluster", "upgrade"]).await;
+        if answer(node, &["status"]).await["feature_level"] != FEATURE_LEVEL {
+            until_problem(node, "flotillactl cluster upgrade").await;
+            node.ask(&["cluster", "upgrade"]).await;
+        }
         assert_eq!(answer(node, &["status"]).await["feature_level"], FEATURE_LEVEL);
     }
 

@@ -44,12 +44,14 @@ impl Policy {
             }
         }
 
-        let mut access = OwnAccess::default();
-        access.name = caller.name().map(str::to_owned);
-        access.role = match self.role(caller) {
-            Role::User => None,
-            Role::Auditor => Some("auditor".to_owned()),
-            Role::Admin => Some("admin".to_owned()),
+        let mut access = OwnAccess {
+            name: caller.name().map(str::to_owned),
+            role: match self.role(caller) {
+                Role::User => None,
+                Role::Auditor => Some("auditor".to_owned()),
+                Role::Admin => Some("admin".to_owned()),
+            },
+            ..Default::default()
         };
         access.groups.extend(self.rules().groups(caller.identity()).cloned().collect::<BTreeSet<_>>());
         access.contact = self.contact().map(str::to_owned);
@@ -57,11 +59,12 @@ impl Policy {
 
         for ((repositories, source), rights) in rights_by_origin.into_iter().take(ENTRIES_MAX) {
             let may_pull = rights.iter().any(|right| right == Right::Pull.as_str());
-            let mut entry = OwnRights::default();
-            entry.contact = self.contact_of_namespace(&repositories).filter(|_| may_pull).map(str::to_owned);
-            entry.repositories = repositories;
-            entry.rights = rights;
-            entry.source = source;
+            let entry = OwnRights {
+                contact: self.contact_of_namespace(&repositories).filter(|_| may_pull).map(str::to_owned),
+                repositories,
+                rights,
+                source,
+            };
             access.rights.push(entry);
         }
         access

@@ -82,9 +82,6 @@ impl From<DocumentPlan> for Plan {
 
 impl From<OwnershipEffects> for NamespaceChange {
     fn from(effects: OwnershipEffects) -> Self {
-        let mut change = Self::default();
-        change.changes = lines(&effects.changes);
-        change.warnings = lines(&effects.warnings);
-        change
+        Self { changes: lines(&effects.changes), warnings: lines(&effects.warnings) }
     }
 }

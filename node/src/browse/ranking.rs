@@ -36,10 +36,7 @@ const AFFECTED_ROWS: usize = 1_000;
 impl Browser {
     /// One page of the images whose last scan has the finding or the package `id`. Running ones come first, and then the worst.
     pub async fn affected(&self, listing: &Listing, id: String, cursor: String) -> Result<Affected, Error> {
-        let mut request = SearchFindings::default();
-        request.text = id;
-        request.cursor = cursor;
-        request.limit = Some(AFFECTED_ROWS);
+        let request = SearchFindings { text: id, cursor, limit: Some(AFFECTED_ROWS), ..Default::default() };
 
         let Ranking { images, uncertain, unscanned, next, .. } = self.rank(listing, &request).await?;
         Ok(Affected { images, uncertain, unscanned, next })

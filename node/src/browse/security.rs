@@ -38,8 +38,7 @@ impl Browser {
         if has_scanner {
             // The totals need only the worst finding of each image, which the state has. So the time for reading reports
             // is up at once; the walk over the images does not depend on it.
-            let mut request = SearchFindings::default();
-            request.limit = Some(1);
+            let request = SearchFindings { limit: Some(1), ..Default::default() };
             let Ranking { totals, mut coverage, .. } = self.rank_until(Instant::now(), scope.clone(), &request).await?;
             coverage.pending = 0;
             coverage.is_limited_by_rights = false;

@@ -215,8 +215,7 @@ mod tests {
     #[tokio::test]
     async fn recent_events_come_newest_first_and_stop_at_the_start_of_the_period() {
         let metadata = store(2 * PAGE + 5);
-        let mut asked = GetRecentEvents::default();
-        asked.since = Some("3".to_owned());
+        let mut asked = GetRecentEvents { since: Some("3".to_owned()), ..Default::default() };
 
         let mut cursors = Vec::new();
         loop {

@@ -134,9 +134,8 @@ impl Desk {
         let view = self.view().await?;
         let mut activity = Activity::default();
         for (number, event) in view.activity(checked(&asked.namespace)?, asked.cursor.unwrap_or(u64::MAX), limit)? {
-            let mut entry = Entry::default();
-            entry.at = Time(event.at_wall);
-            entry.by = webhooks::author(&view, &event);
+            let mut entry =
+                Entry { at: Time(event.at_wall), by: webhooks::author(&view, &event), ..Default::default() };
             webhooks::class(&event).clone_into(&mut entry.event);
             entry.text = webhooks::sentence(&event);
 
@@ -159,19 +158,19 @@ impl Desk {
         let suspended = suspension::explain(&view, namespace)?;
         let describe = |(_, name, record): (String, String, wire::Webhook)| {
             let target = record.target.unwrap_or_default();
-            let mut webhook = Webhook::default();
-            webhook.problem = webhooks::usable_url(&target, &hosts).err().or_else(|| suspended.clone());
-            webhook.harbor_format = target.harbor_format.map(|_| match target.harbor_format() {
-                wire::HarborFormat::Default => HarborFormat::Default,
-                wire::HarborFormat::CloudEvents => HarborFormat::CloudEvents,
-            });
-            webhook.name = name;
-            webhook.origin = target.origin;
-            webhook.added_by = target.added_by;
-            webhook.chat = target.chat;
-            webhook.events = target.events;
-            webhook.deliveries = record.deliveries.into_iter().map(delivery).collect();
-            webhook
+            Webhook {
+                problem: webhooks::usable_url(&target, &hosts).err().or_else(|| suspended.clone()),
+                harbor_format: target.harbor_format.map(|_| match target.harbor_format() {
+                    wire::HarborFormat::Default => HarborFormat::Default,
+                    wire::HarborFormat::CloudEvents => HarborFormat::CloudEvents,
+                }),
+                name,
+                origin: target.origin,
+                added_by: target.added_by,
+                chat: target.chat,
+                events: target.events,
+                deliveries: record.deliveries.into_iter().map(delivery).collect(),
+            }
         };
         Ok(view.webhooks(Some(checked(namespace)?))?.into_iter().map(describe).collect())
     }
@@ -229,12 +228,7 @@ fn target_of(view: &View, namespace: &str, name: &str) -> Result<wire::WebhookTa
 }
 
 fn delivery(stored: wire::Delivery) -> Delivery {
-    let mut delivery = Delivery::default();
-    delivery.at = Time(stored.at_wall);
-    delivery.event = stored.event;
-    delivery.accepted = stored.accepted;
-    delivery.result = stored.result;
-    delivery
+    Delivery { at: Time(stored.at_wall), event: stored.event, accepted: stored.accepted, result: stored.result }
 }
 
 /// The namespaces that a scope names, and those within it that have a repository or a document.

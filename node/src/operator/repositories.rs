@@ -122,14 +122,14 @@ impl Desk {
         let mono = view.mono()?;
         let describe = |record: wire::Repository| {
             let trashed = record.trashed.unwrap_or_default();
-            let mut deleted = DeletedRepository::default();
-            deleted.runs = view.sources_in(&record.name, REPORTED_MAX)?;
-            deleted.name = record.name;
-            deleted.tags = record.tags;
-            deleted.size = record.bytes;
-            deleted.deleted = Time(trashed.at_wall);
-            deleted.until = Time(clock::wall_ms().saturating_add(trashed.until_mono).saturating_sub(mono));
-            Ok(deleted)
+            Ok(DeletedRepository {
+                runs: view.sources_in(&record.name, REPORTED_MAX)?,
+                name: record.name,
+                tags: record.tags,
+                size: record.bytes,
+                deleted: Time(trashed.at_wall),
+                until: Time(clock::wall_ms().saturating_add(trashed.until_mono).saturating_sub(mono)),
+            })
         };
         let scope = self.listing()?.scope();
         let mut visible = Vec::new();

@@ -17,12 +17,13 @@ impl Desk {
         let mono = view.mono()?;
         let mut sources = Vec::new();
         for (name, record) in view.running_sources()? {
-            let mut source = Source::default();
-            source.name = name;
-            source.references = record.references;
-            source.heard = Some(Time(record.heard_wall));
-            source.silent = is_silent(&record, mono);
-            source.by = record.by;
+            let source = Source {
+                name,
+                references: record.references,
+                heard: Some(Time(record.heard_wall)),
+                silent: is_silent(&record, mono),
+                by: record.by,
+            };
             sources.push(source);
         }
         Ok(sources)

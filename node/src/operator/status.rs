@@ -172,10 +172,11 @@ fn last_drills(answers: &BTreeMap<u64, (Duration, CompareResponse)>) -> Vec<Last
     let leaders = answers.values().map(|(_, answer)| answer).filter(|answer| answer.role == "leader");
     let mut drills = Vec::new();
     for reported in leaders.flat_map(|answer| &answer.drills) {
-        let mut drill = LastDrill::default();
-        drill.is_second_store = reported.is_second_store;
-        drill.wall = reported.wall;
-        drill.has_passed = reported.has_passed;
+        let drill = LastDrill {
+            is_second_store: reported.is_second_store,
+            wall: reported.wall,
+            has_passed: reported.has_passed,
+        };
         drills.push(drill);
     }
     drills

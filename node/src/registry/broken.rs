@@ -32,10 +32,11 @@ pub(crate) fn page(view: &View, cursor: &str, lost: &BTreeSet<Digest>) -> Result
         if tags.is_empty() && !view.parents(id, &digest, 1)?.is_empty() {
             continue;
         }
-        let mut image = BrokenImage::default();
-        image.repository = name.to_string();
-        image.digest = digest.to_string();
-        image.tags = tags.iter().map(ToString::to_string).collect();
+        let image = BrokenImage {
+            repository: name.to_string(),
+            digest: digest.to_string(),
+            tags: tags.iter().map(ToString::to_string).collect(),
+        };
         page.images.push(image);
         if page.images.len() == PAGE {
             break;

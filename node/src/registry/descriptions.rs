@@ -11,10 +11,7 @@ impl Registry {
         let repository =
             view.repository(grant.repository())?.ok_or_else(|| Error::NameUnknown(grant.repository().clone()))?;
         let stored = view.description(repository.id)?;
-        let mut description = Description::default();
-        description.version = stored.version;
-        description.text = stored.text;
-        Ok(description)
+        Ok(Description { version: stored.version, text: stored.text })
     }
 
     /// Replaces the description, if it still has the version `replaces`.

@@ -35,15 +35,17 @@ pub(crate) fn describe(view: &View) -> Result<Vec<Site>, metadata::Error> {
 
 fn site(pairing: wire::Pairing, mono: u64) -> Site {
     let wire::Pairing { id, account, .. } = &pairing;
-    let mut site = Site::default();
-    site.role = match pairing.role() {
-        SiteRole::Home => "home",
-        SiteRole::Leaving => "handing over",
-        SiteRole::Asking if mono < pairing.asks_until_mono => "taking over",
-        SiteRole::Asking | SiteRole::Replica if pairing.failover => "standby",
-        SiteRole::Asking | SiteRole::Replica => "replica",
-    }
-    .to_owned();
+    let mut site = Site {
+        role: match pairing.role() {
+            SiteRole::Home => "home",
+            SiteRole::Leaving => "handing over",
+            SiteRole::Asking if mono < pairing.asks_until_mono => "taking over",
+            SiteRole::Asking | SiteRole::Replica if pairing.failover => "standby",
+            SiteRole::Asking | SiteRole::Replica => "replica",
+        }
+        .to_owned(),
+        ..Default::default()
+    };
     let silence_ms = mono.saturating_sub(pairing.heard_mono);
     site.heard = (!is_own(&pairing)).then(|| Time(clock::wall_ms().saturating_sub(silence_ms)));
     site.account = (!is_own(&pairing)).then(|| account.clone());

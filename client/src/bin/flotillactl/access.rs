@@ -91,8 +91,7 @@ async fn answer(node: &Node, command: Access) -> anyhow::Result<bool> {
             Ok(true)
         }
         Access::Who { repository } => {
-            let mut request = ListAccess::default();
-            request.repository = repository::name(&repository)?.to_string();
+            let request = ListAccess { repository: repository::name(&repository)?.to_string() };
             node.show(&node.open()?.ask(request).await?, list_access)?;
             Ok(true)
         }

@@ -64,26 +64,19 @@ pub(crate) async fn run(node: &Node, command: Account) -> anyhow::Result<()> {
     let connection = node.open()?;
     match command {
         Account::List { text } => {
-            let mut request = ListAccounts::default();
-            request.text = text.unwrap_or_default();
+            let request = ListAccounts { text: text.unwrap_or_default() };
             node.show(&connection.ask(request).await?, list)
         }
         Account::Show { account } => {
-            let mut request = ShowAccount::default();
-            request.account = account;
+            let request = ShowAccount { account };
             node.show(&connection.ask(request).await?, show)
         }
         Account::Block { account, reason, secrets, force } => {
-            let mut request = BlockAccount::default();
-            request.account = account;
-            request.reason = reason.unwrap_or_default();
-            request.ends_secrets = secrets;
-            request.force = force;
+            let request = BlockAccount { account, reason: reason.unwrap_or_default(), ends_secrets: secrets, force };
             node.show(&connection.ask(request).await?, blocked)
         }
         Account::Unblock { account } => {
-            let mut request = UnblockAccount::default();
-            request.account = account;
+            let request = UnblockAccount { account };
             node.show(&connection.ask(request).await?, |details| {
                 output::line(&format!(
                     "{} is not blocked; its state is {}",
@@ -98,8 +91,7 @@ pub(crate) async fn run(node: &Node, command: Account) -> anyhow::Result<()> {
             show.account.clone_from(&name);
             let left_behind = connection.ask(show).await.map(|details| details.left_behind).unwrap_or_default();
 
-            let mut request = ReleaseName::default();
-            request.name = name;
+            let request = ReleaseName { name };
             let released = connection.ask(request).await?;
             node.show(&json!({ "released": released, "left_behind": left_behind }), |_| {
                 output::line(&format!("released {}", count(released, "name")))?;

@@ -16,9 +16,7 @@ const RUNNING: &str = "These stay in the trash, because they are running:";
 
 pub(crate) async fn image(node: &Node, image: String, confirmation: &Confirmation) -> anyhow::Result<()> {
     let connection = node.open()?;
-    let mut request = PurgeImage::default();
-    request.image = image;
-    request.dry_run = true;
+    let mut request = PurgeImage { image, dry_run: true };
     let preview = connection.ask(request.clone()).await?;
     if !confirm(node, &preview, confirmation)? {
         return Ok(());
@@ -32,8 +30,7 @@ pub(crate) async fn image(node: &Node, image: String, confirmation: &Confirmatio
 
 pub(crate) async fn trash(node: &Node, confirmation: &Confirmation) -> anyhow::Result<()> {
     let connection = node.open()?;
-    let mut request = EmptyTrash::default();
-    request.dry_run = true;
+    let mut request = EmptyTrash { dry_run: true, ..Default::default() };
     let preview = connection.ask(request.clone()).await?;
     if !confirm(node, &preview, confirmation)? {
         return Ok(());
@@ -47,8 +44,7 @@ pub(crate) async fn trash(node: &Node, confirmation: &Confirmation) -> anyhow::R
 
 pub(crate) async fn second_store(node: &Node, confirmation: &Confirmation) -> anyhow::Result<()> {
     let connection = node.open()?;
-    let mut request = PurgeSecondStore::default();
-    request.dry_run = true;
+    let mut request = PurgeSecondStore { dry_run: true, ..Default::default() };
     let preview = connection.ask(request.clone()).await?;
     if !confirm(node, &preview, confirmation)? {
         return Ok(());

@@ -127,9 +127,8 @@ pub(crate) async fn run(node: &Node, command: Repository) -> anyhow::Result<()> 
             node.show(&node.open()?.ask(ListDeletedRepositories::default()).await?, |all| list_trash(all))
         }
         Repository::Undelete { name: text, new_name } => {
-            let mut request = UndeleteRepository::default();
-            request.name = name(&text)?.to_string();
-            request.new_name = new_name.map(|name| name.to_string());
+            let request =
+                UndeleteRepository { name: name(&text)?.to_string(), new_name: new_name.map(|name| name.to_string()) };
             node.open()?.ask(request.clone()).await?;
             let name = request.new_name.unwrap_or(request.name);
             node.show(&json!({ "restored": name }), |_| output::line(&format!("{name} is restored")))
@@ -169,8 +168,7 @@ async fn delete(node: &Node, name: String, yes: bool, purge: bool) -> anyhow::Re
     } else {
         asked.ask(DeleteRepository { name: name.clone() }).await?;
     }
-    let mut request = ListDeletedRepositories::default();
-    request.name = Some(name.clone());
+    let request = ListDeletedRepositories { name: Some(name.clone()) };
     let trashed = if is_final { None } else { asked.ask(request).await?.into_iter().next() };
     if let Some(trashed) = trashed.as_ref().filter(|trashed| !trashed.runs.is_empty()) {
         output::complain(&format!("warning: images of {name} run in {}", trashed.runs.join(", ")));

@@ -69,9 +69,7 @@ pub(crate) async fn run(node: &Node, command: Robot) -> anyhow::Result<()> {
             Ok(())
         }
         Robot::Edit { name, allow } => {
-            let mut request = EditRobot::default();
-            request.name = plain(&name);
-            request.allow.clone_from(&allow);
+            let request = EditRobot { name: plain(&name), allow: allow.clone() };
             node.show(&asked.ask(request).await?, |robot| {
                 output::line(&format!("the robot {} now has: {}", robot.full_name(), robot.allow.join(" ")))
             })?;
@@ -98,8 +96,9 @@ pub(crate) async fn run(node: &Node, command: Robot) -> anyhow::Result<()> {
 }
 
 async fn warn_of_patterns(node: &admin::Node, allow: &[String]) {
-    let mut check = CheckPatterns::default();
-    check.repositories = allow.iter().filter_map(|entry| Some(entry.split_once(':')?.0.to_owned())).collect();
+    let check = CheckPatterns {
+        repositories: allow.iter().filter_map(|entry| Some(entry.split_once(':')?.0.to_owned())).collect(),
+    };
     print_warnings(node.ask(check).await);
 }
 

@@ -24,9 +24,7 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(node: &Node, Arguments { namespace, compare }: Arguments) -> anyhow::Result<()> {
-    let mut request = GetStorage::default();
-    request.namespace = namespace.unwrap_or_default();
-    request.compare = compare;
+    let request = GetStorage { namespace: namespace.unwrap_or_default(), compare };
 
     // The node waits for some seconds before it answers that it is still computing.
     let asked = node.open()?;

@@ -77,8 +77,7 @@ pub(crate) async fn run(node: &Node, command: Store) -> anyhow::Result<()> {
         Store::Status { wait: false } => node.show(&asked.ask(GetStores::default()).await?, status),
         Store::Status { wait: true } => node.show(&wait_for_copy(node).await?, status),
         Store::Switch { accept_loss } => {
-            let mut request = SwitchStore::default();
-            request.accept_loss = accept_loss;
+            let request = SwitchStore { accept_loss };
             complete(node, asked.ask(request).await?, accept_loss).await
         }
         Store::Replace { accept_loss } => complete(node, asked.ask(ReplaceStore::default()).await?, accept_loss).await,

@@ -113,25 +113,26 @@ pub(crate) struct Passwd {
 pub(crate) async fn run(node: &Node, command: User) -> anyhow::Result<ExitCode> {
     match command {
         User::Add { name, password, force } => {
-            let mut request = AddUser::default();
-            request.name = name;
-            request.password = password.password_stdin.then(read_password).transpose()?;
-            request.permanent = password.permanent;
-            request.force = force;
+            let request = AddUser {
+                name,
+                password: password.password_stdin.then(read_password).transpose()?,
+                permanent: password.permanent,
+                force,
+            };
             node.show(&node.open()?.ask(request).await?, print_credentials)?;
         }
         User::Reset { name, password } => {
-            let mut request = ResetPassword::default();
-            request.name = name;
-            request.password = password.password_stdin.then(read_password).transpose()?;
-            request.permanent = password.permanent;
+            let request = ResetPassword {
+                name,
+                password: password.password_stdin.then(read_password).transpose()?,
+                permanent: password.permanent,
+            };
             node.show(&node.open()?.ask(request).await?, print_credentials)?;
         }
         User::List => node.show(&node.open()?.ask(ListUsers::default()).await?, |users| print_list(users))?,
         User::Passwd(arguments) => change_password(node, arguments).await?,
         User::Disable { name } => {
-            let mut request = BlockAccount::default();
-            request.account = name;
+            let request = BlockAccount { account: name, ..Default::default() };
             node.show(&node.open()?.ask(request).await?, account::blocked)?;
         }
         User::Enable { name } => {
@@ -151,9 +152,7 @@ pub(crate) async fn run(node: &Node, command: User) -> anyhow::Result<ExitCode> 
         User::Import { file, force } => {
             let content =
                 text::read(&file, text::FILE_BYTES_MAX).with_context(|| format!("cannot read {}", file.display()))?;
-            let mut request = ImportUsers::default();
-            request.htpasswd = Password(content);
-            request.force = force;
+            let request = ImportUsers { htpasswd: Password(content), force, ..Default::default() };
 
             let result = node.open()?.ask(request).await?;
             node.show(&result, print_import)?;
@@ -175,8 +174,7 @@ async fn change_password(node: &Node, Passwd { registry, username, password_stdi
         Usage("without a terminal, give --username and --password-stdin".to_owned())
     );
 
-    let mut request = ChangePassword::default();
-    request.name = username.map_or_else(login::ask_for_name, Ok)?;
+    let mut request = ChangePassword { name: username.map_or_else(login::ask_for_name, Ok)?, ..Default::default() };
     if password_stdin {
         request.password = read_password()?;
         request.new_password = read_password().context("the new password must be on the second line")?;

@@ -63,8 +63,7 @@ impl Steward<'_> {
         let is_in_file = self.access.is_in_file(&account.key).await;
         let view = self.records.metadata.view()?;
         let people = self.access.people();
-        let mut details = Details::default();
-        details.account = describe(&view, people, &account, is_in_file)?;
+        let mut details = Details { account: describe(&view, people, &account, is_in_file)?, ..Default::default() };
         let identity = Identity { name: Some(account.name()), groups: &account.record.groups, ..Identity::default() };
         details.groups = self.access.policy().rules().groups(identity).cloned().collect();
         details.logins = self.logins.describe(&view, open_logins(&view, &account.record)?)?.logins;
@@ -273,16 +272,16 @@ fn describe(
         (None, Err(reason)) => ("unconfirmed", reason.to_string()),
     };
     let age = view.mono()?.saturating_sub(record.confirmed_mono);
-    let mut described = accounts::Account::default();
-    described.name = account.name().to_owned();
-    described.id = account.id().map(str::to_owned);
-    described.display_name = Some(record.display_name.clone()).filter(|name| !name.is_empty());
-    described.former_names = record.names.iter().filter(|name| **name != record.name).cloned().collect();
-    described.state = state.to_owned();
-    described.reason = Some(reason).filter(|reason| !reason.is_empty());
-    described.blocked = record.block.as_ref().map(|block| Time(block.at_wall));
-    described.confirmed = (!record.source.is_empty()).then(|| Time(clock::wall_ms().saturating_sub(age)));
-    Ok(described)
+    Ok(accounts::Account {
+        name: account.name().to_owned(),
+        id: account.id().map(str::to_owned),
+        display_name: Some(record.display_name.clone()).filter(|name| !name.is_empty()),
+        former_names: record.names.iter().filter(|name| **name != record.name).cloned().collect(),
+        state: state.to_owned(),
+        reason: Some(reason).filter(|reason| !reason.is_empty()),
+        blocked: record.block.as_ref().map(|block| Time(block.at_wall)),
+        confirmed: (!record.source.is_empty()).then(|| Time(clock::wall_ms().saturating_sub(age))),
+    })
 }
 
 fn has_received(account: &Account, robot: &wire::Robot, secret: &wire::RobotSecret) -> bool {

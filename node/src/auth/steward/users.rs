@@ -132,9 +132,10 @@ impl Steward<'_> {
             changed_wall: clock::wall_ms(),
         };
 
-        let mut credentials = UserCredentials::default();
-        credentials.user = describe(&self.records.metadata.view()?, &name, &user)?;
-        credentials.password = is_generated.then_some(password);
+        let credentials = UserCredentials {
+            user: describe(&self.records.metadata.view()?, &name, &user)?,
+            password: is_generated.then_some(password),
+        };
         users
             .apply(wire::UserChange { name, expected_hash: before.password_hash, user: Some(user), block: None })
             .await?;

@@ -73,8 +73,7 @@ impl Search {
         } else {
             return Err(Error::Invalid("`namespace` must be the name of a folder or a repository, like prod/pay"));
         };
-        let mut coverage = SearchCoverage::default();
-        coverage.is_limited_by_rights = !sees_all;
+        let coverage = SearchCoverage { is_limited_by_rights: !sees_all, ..Default::default() };
 
         Ok(Self {
             registry,

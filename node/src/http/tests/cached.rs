@@ -573,9 +573,10 @@ async fn a_report_protects_the_cached_images_of_short_and_full_names() {
     let world = World::start(1, "").await;
     let level = flotilla_proto::metadata::REMOVAL_LEVEL;
     world.cache.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).unwrap();
-    let mut report = flotilla_proto::admin::running::Report::default();
-    report.images =
-        vec!["nginx:1".to_owned(), "org/app".to_owned(), format!("{}/redis:7", world.prefix.replace('_', ":"))];
+    let report = flotilla_proto::admin::running::Report {
+        images: vec!["nginx:1".to_owned(), "org/app".to_owned(), format!("{}/redis:7", world.prefix.replace('_', ":"))],
+        ..Default::default()
+    };
     let scope = crate::auth::Listing::of_operator().scope();
     crate::running::RunningImages::of(&world.cache.registries[0])
         .report("host", "robot:host", scope, report)

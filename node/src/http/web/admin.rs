@@ -163,8 +163,7 @@ impl Page<'_> {
             return self.show_section(Section::Accounts, None, move |page| page.account(&details)).await;
         }
 
-        let mut request = ListAccounts::default();
-        request.text = self.field("text");
+        let request = ListAccounts { text: self.field("text") };
         let list = self.ask(request.clone()).await?;
         self.show_section(Section::Accounts, error, move |page| page.accounts(&request.text, &list)).await
     }
@@ -186,16 +185,16 @@ impl Page<'_> {
                 Err(Error::Parameter("you cannot block your own account; ask another admin"))
             }
             "block" => {
-                let mut request = BlockAccount::default();
-                request.account = account;
-                request.reason = self.field("reason");
-                request.ends_secrets = self.is_ticked("ends_secrets");
-                request.force = self.is_ticked("force");
+                let request = BlockAccount {
+                    account,
+                    reason: self.field("reason"),
+                    ends_secrets: self.is_ticked("ends_secrets"),
+                    force: self.is_ticked("force"),
+                };
                 self.ask(request).await.map(drop)
             }
             "unblock" => {
-                let mut request = UnblockAccount::default();
-                request.account = account;
+                let request = UnblockAccount { account };
                 self.ask(request).await.map(drop)
             }
             _ => Err(INCOMPLETE),
@@ -306,9 +305,7 @@ impl Page<'_> {
     }
 
     async fn storage(&self) -> Answer {
-        let mut request = GetStorage::default();
-        request.namespace = self.field("namespace");
-        request.compare = self.is_ticked("compare");
+        let request = GetStorage { namespace: self.field("namespace"), compare: self.is_ticked("compare") };
         let storage = self.ask(request.clone()).await?;
         self.show_section(Section::Storage, None, move |page| page.storage(&request, &storage)).await
     }
@@ -348,10 +345,11 @@ impl Page<'_> {
             !is_step_of_push && fields.iter().any(|field| field.to_lowercase().contains(&text))
         };
 
-        let mut asked = GetRecentEvents::default();
-        asked.since = Some(search.since.clone()).filter(|since| !since.is_empty());
-        asked.before = self.number("before").ok();
-        asked.repository = self.optional("repository");
+        let mut asked = GetRecentEvents {
+            since: Some(search.since.clone()).filter(|since| !since.is_empty()),
+            before: self.number("before").ok(),
+            repository: self.optional("repository"),
+        };
 
         for _ in 0..EVENT_REQUESTS_MAX {
             let page = self.ask(asked.clone()).await?;

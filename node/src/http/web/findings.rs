@@ -51,14 +51,15 @@ impl Call<'_> {
         let filter = filter(query)?;
         let by = query.get("by").map_or(Some(Grouping::Image), |name| Grouping::named(&name));
 
-        let mut request = SearchFindings::default();
-        request.text = if text.is_empty() { filter.text } else { text };
-        request.namespace = query.get("namespace").unwrap_or_default();
-        request.severity = filter.least;
-        request.fixable = filter.is_fixable;
-        request.by = by.ok_or(Error::Parameter("`by` must be `image`, `cve` or `package`"))?;
-        request.limit = Some(if export.is_some() { ROWS_MAX } else { selection.limit });
-        request.cursor = String::from_utf8_lossy(&selection.cursor).into_owned();
+        let request = SearchFindings {
+            text: if text.is_empty() { filter.text } else { text },
+            namespace: query.get("namespace").unwrap_or_default(),
+            severity: filter.least,
+            fixable: filter.is_fixable,
+            by: by.ok_or(Error::Parameter("`by` must be `image`, `cve` or `package`"))?,
+            limit: Some(if export.is_some() { ROWS_MAX } else { selection.limit }),
+            cursor: String::from_utf8_lossy(&selection.cursor).into_owned(),
+        };
 
         let mut found = self.web.browser.rank(&listing, &request).await?;
         found.next = found.next.map(hex::encode);

@@ -61,8 +61,7 @@ impl Page<'_> {
             self.ask(request).await?;
             return Ok(self.go_to(name));
         }
-        let mut request = ListDeletedRepositories::default();
-        request.name = Some(name.to_owned());
+        let request = ListDeletedRepositories { name: Some(name.to_owned()) };
         let Some(deleted) = self.ask(request).await?.into_iter().next() else { return Ok(self.go_to(name)) };
         self.show(None, move |frame, _| pages::deleted(frame, &deleted)).await
     }

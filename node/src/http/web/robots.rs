@@ -110,8 +110,9 @@ impl Call<'_> {
 
     /// Warnings about patterns that match no repository. The robot exists by now, so an error must not hide its secret.
     async fn check_patterns(&self, caller: &Caller, allow: &[String]) -> Vec<String> {
-        let mut check = CheckPatterns::default();
-        check.repositories = allow.iter().filter_map(|entry| Some(entry.split_once(':')?.0.to_owned())).collect();
+        let check = CheckPatterns {
+            repositories: allow.iter().filter_map(|entry| Some(entry.split_once(':')?.0.to_owned())).collect(),
+        };
 
         let reply = self.operate(caller, check.into(), AUTH, sentences::obstacle).await.ok();
         reply.and_then(|reply| serde_json::from_slice(&reply.into_json().ok()?).ok()).unwrap_or_default()
@@ -163,8 +164,7 @@ impl Page<'_> {
     }
 
     pub(super) async fn edit_robot(&self) -> Result<Response<Body>, Error> {
-        let mut request = EditRobot::default();
-        request.name = self.field("name");
+        let mut request = EditRobot { name: self.field("name"), ..Default::default() };
 
         if !self.is_post {
             let listed =

@@ -46,14 +46,11 @@ impl Page<'_> {
 
         let credentials = match action.as_str() {
             "add" => {
-                let mut request = AddUser::default();
-                request.name = name;
-                request.force = self.is_ticked("force");
+                let request = AddUser { name, force: self.is_ticked("force"), ..Default::default() };
                 self.ask(request).await?
             }
             "reset" => {
-                let mut request = ResetPassword::default();
-                request.name = name;
+                let request = ResetPassword { name, ..Default::default() };
                 self.ask(request).await?
             }
             "remove" => {
@@ -66,14 +63,12 @@ impl Page<'_> {
                 return Ok(super::see_other(&self.frame.query(&Section::Accounts.path(), &[("account", &name)])));
             }
             "disable" => {
-                let mut request = BlockAccount::default();
-                request.account = name;
+                let request = BlockAccount { account: name, ..Default::default() };
                 self.ask(request).await?;
                 return Ok(self.go_to(&Section::Users.path()));
             }
             "enable" => {
-                let mut request = UnblockAccount::default();
-                request.account = name;
+                let request = UnblockAccount { account: name };
                 self.ask(request).await?;
                 return Ok(self.go_to(&Section::Users.path()));
             }

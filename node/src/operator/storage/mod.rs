@@ -171,14 +171,15 @@ impl Report {
         };
         holders.sort_by_key(|(_, footprint)| Reverse((footprint.exclusive_bytes, footprint.bytes)));
 
-        let mut storage = Storage::default();
-        storage.measured = Some(self.measured);
-        storage.bytes = self.categories.iter().map(|category| category.bytes).sum();
-        storage.categories.clone_from(&self.categories);
-        storage.more_holders = holders.len().saturating_sub(HOLDERS_MAX) as u64;
-        storage.holders = holders.into_iter().take(HOLDERS_MAX).map(holder).collect();
-        storage.comparison = self.comparison.clone().filter(|_| asked.compare);
-        storage
+        Storage {
+            measured: Some(self.measured),
+            bytes: self.categories.iter().map(|category| category.bytes).sum(),
+            categories: self.categories.clone(),
+            more_holders: holders.len().saturating_sub(HOLDERS_MAX) as u64,
+            holders: holders.into_iter().take(HOLDERS_MAX).map(holder).collect(),
+            comparison: self.comparison.clone().filter(|_| asked.compare),
+            ..Default::default()
+        }
     }
 }
 

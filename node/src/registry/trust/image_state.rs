@@ -76,8 +76,10 @@ impl TrustService {
         let name = grant.repository();
         let id = view.repository(name)?.ok_or_else(|| Error::NameUnknown(name.clone()))?.id;
         let keeping = self.registry.rules(&view, name.as_str())?;
-        let mut state = ImageState::default();
-        state.immutable = tag.is_some_and(|tag| keeping.immutable(&view, name.as_str(), tag).is_some());
+        let mut state = ImageState {
+            immutable: tag.is_some_and(|tag| keeping.immutable(&view, name.as_str(), tag).is_some()),
+            ..Default::default()
+        };
         if view.has_running(name.as_str())? {
             state.runs = runs_in(&view, name, &Reference::Digest(top))?;
         }

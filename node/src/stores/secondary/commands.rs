@@ -31,10 +31,7 @@ fn refused(reason: impl std::fmt::Display) -> Refused {
 }
 
 fn change(generation: u64, message: String) -> StoreChange {
-    let mut change = StoreChange::default();
-    change.generation = generation;
-    change.message = message;
-    change
+    StoreChange { generation, message }
 }
 
 /// `None` if the store has no marker, or does not answer in time.

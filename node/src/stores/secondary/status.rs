@@ -124,19 +124,21 @@ impl SecondaryStore {
     }
 
     pub(crate) async fn status(&self) -> anyhow::Result<Stores> {
-        let mut status = Stores::default();
         // The state is read before the markers: a switch that it no longer wants has written them.
-        status.is_switching = self.is_switch_wanted().unwrap_or(false);
+        let is_switch_wanted = self.is_switch_wanted().unwrap_or(false);
         let recorded = self.raft.store_record().map_or(0, |record| record.generation);
         self.stores.refresh_roles().await;
         let role = self.stores.roles().primary;
-        status.is_switching |= role.generation < recorded;
-        status.first = self.stores.current().describe();
-        status.generation = role.generation;
-        status.is_checking = role.unchecked.is_some();
-        status.is_refilling = role.unchecked == Some(Unchecked::Switch);
-        status.lacks_majority = !self.has_majority();
-        status.is_swapped = self.stores.is_swapped();
+        let mut status = Stores {
+            is_switching: is_switch_wanted || role.generation < recorded,
+            first: self.stores.current().describe(),
+            generation: role.generation,
+            is_checking: role.unchecked.is_some(),
+            is_refilling: role.unchecked == Some(Unchecked::Switch),
+            lacks_majority: !self.has_majority(),
+            is_swapped: self.stores.is_swapped(),
+            second: None,
+        };
         if let Some(pair) = self.stores.pair() {
             status.second = Some(self.describe_second(&pair).await?);
         }
@@ -144,8 +146,7 @@ impl SecondaryStore {
     }
 
     pub(super) async fn describe_second(&self, pair: &Pair) -> anyhow::Result<SecondStore> {
-        let mut second = SecondStore::default();
-        second.location = pair.secondary.describe();
+        let mut second = SecondStore { location: pair.secondary.describe(), ..Default::default() };
         let Ok(cluster) = self.raft.view().and_then(|view| view.cluster()) else {
             second.obstacles.push(self.raft.obstacle().unwrap_or_else(|| "this node is starting".to_owned()));
             return Ok(second);

@@ -153,8 +153,10 @@ impl Reporter<'_> {
         };
         ensure!(allow_empty || !images.is_empty(), "the list of images is empty; if nothing runs, pass --allow-empty");
         let silence = silent_after.or(follow.then(|| interval.saturating_mul(SILENT_INTERVALS)));
-        let mut report = Report::default();
-        report.images = images.iter().flat_map(|image| mirror::names_at(&self.arguments.mirrors, image)).collect();
+        let mut report = Report {
+            images: images.iter().flat_map(|image| mirror::names_at(&self.arguments.mirrors, image)).collect(),
+            ..Default::default()
+        };
         // The original names count, too: an engine may fall back to them.
         report.images.extend(images);
         report.silence_ms = silence.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));

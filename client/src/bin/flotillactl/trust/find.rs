@@ -43,11 +43,13 @@ pub(crate) struct Arguments {
 }
 
 pub(super) async fn run(node: &Node, arguments: Arguments) -> anyhow::Result<()> {
-    let mut request = SearchFindings::default();
-    request.by = Grouping::named(&arguments.by).unwrap_or_default();
-    request.namespace = arguments.namespace.unwrap_or_default();
-    request.severity = arguments.severity.as_deref().and_then(Severity::named);
-    request.fixable = arguments.fixable;
+    let mut request = SearchFindings {
+        by: Grouping::named(&arguments.by).unwrap_or_default(),
+        namespace: arguments.namespace.unwrap_or_default(),
+        severity: arguments.severity.as_deref().and_then(Severity::named),
+        fixable: arguments.fixable,
+        ..Default::default()
+    };
     arguments.finding.unwrap_or_default().trim().clone_into(&mut request.text);
     request.limit = Some(ROWS_MAX);
 

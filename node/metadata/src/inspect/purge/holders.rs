@@ -28,10 +28,12 @@ impl View {
             let Some(blob) = self.stored_blob(digest)? else { continue };
             let ids = self.last_fields(Table::Location, &[digest, &[Table::Link as u8]], REPOSITORIES_MAX)?;
 
-            let mut layer = KeptLayer::default();
-            layer.digest = Digest::from_bytes(digest).map(|digest| digest.to_string()).unwrap_or_default();
-            layer.bytes = blob.size;
-            layer.more_holders = blob.links > ids.len() as u64;
+            let layer = KeptLayer {
+                digest: Digest::from_bytes(digest).map(|digest| digest.to_string()).unwrap_or_default(),
+                bytes: blob.size,
+                more_holders: blob.links > ids.len() as u64,
+                ..Default::default()
+            };
             layers.insert(digest.clone(), layer);
             for id in ids {
                 by_repository.entry(id).or_default().insert(digest.clone());

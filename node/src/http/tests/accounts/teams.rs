@@ -74,9 +74,7 @@ impl Stage {
     }
 
     async fn edit(&self, manager: &Manager, name: &str, allow: &[&str]) -> Result<(), auth::Error> {
-        let mut request = EditRobot::default();
-        request.name = name.to_owned();
-        request.allow = allow.iter().map(ToString::to_string).collect();
+        let request = EditRobot { name: name.to_owned(), allow: allow.iter().map(ToString::to_string).collect() };
         self.cluster.access.robots().unwrap().edit(manager, request).await.map(drop)
     }
 
@@ -272,8 +270,7 @@ async fn a_blocked_user_of_the_password_file_is_out_and_their_secrets_are_known(
     let cookie = sign_in(&stage.cluster, "ann").await;
     let page = async |cookie: &str| stage.cluster.send(Method::GET, "/ui/-/robots", &[("cookie", cookie)], "").await;
 
-    let mut block = BlockAccount::default();
-    block.account = "anne".to_owned();
+    let mut block = BlockAccount { account: "anne".to_owned(), ..Default::default() };
     assert!(steward.block(block.clone()).await.unwrap_err().to_string().contains("--force"));
     block.account = "ann".to_owned();
     let secrets = steward.block(block.clone()).await.unwrap().secrets;
@@ -342,8 +339,7 @@ async fn the_problems_of_one_team_hide_neither_a_leaver_nor_another_team() {
         stage.reach(&robot).await;
     }
     stage.apply("rules: [{repositories: '**', users: root, rights: pull}]").await;
-    let mut block = BlockAccount::default();
-    block.account = "bob".to_owned();
+    let block = BlockAccount { account: "bob".to_owned(), ..Default::default() };
     stage.cluster.access.steward().unwrap().block(block).await.unwrap();
 
     let problems = stage.problems().await;

@@ -32,9 +32,7 @@ impl World {
     }
 
     pub(super) async fn undelete_repository(&self, new_name: &str) -> anyhow::Result<()> {
-        let mut request = UndeleteRepository::default();
-        request.name = "app".to_owned();
-        request.new_name = Some(new_name.to_owned());
+        let request = UndeleteRepository { name: "app".to_owned(), new_name: Some(new_name.to_owned()) };
         self.desk.undelete_repository(request).await
     }
 }
@@ -445,8 +443,10 @@ async fn a_report_protects_the_copies_of_a_mirror_within_its_scope() {
     let repositories = vec!["mirror/**".to_owned(), "library/**".to_owned()];
     let rule = Rule { repositories, who: vec![Who::Anyone], rights: vec![Right::Pull] };
     let scope = Policy::new(vec![rule]).listing(&Caller::Anonymous).unwrap().scope();
-    let mut report = running::Report::default();
-    report.images = vec![format!("k8s.io/pause@{}", digest(1)), "nginx:v1".to_owned(), "quay.io/nginx:v1".to_owned()];
+    let mut report = running::Report {
+        images: vec![format!("k8s.io/pause@{}", digest(1)), "nginx:v1".to_owned(), "quay.io/nginx:v1".to_owned()],
+        ..Default::default()
+    };
 
     let accepted =
         RunningImages::of(&world.registry).report("prod", "robot:prod", scope.clone(), report.clone()).await.unwrap();

@@ -208,8 +208,7 @@ impl World {
     }
 
     pub async fn report(&self, images: &[String]) {
-        let mut report = Running::default();
-        report.images = images.to_vec();
+        let report = Running { images: images.to_vec(), ..Default::default() };
         RunningImages::of(&self.registry)
             .report("prod", "robot:prod", Listing::of_operator().scope(), report)
             .await

@@ -114,8 +114,7 @@ impl<'a> Accounts<'a> {
         // A rule here can be about a single repository.
         let existing = project.details.repositories.iter().map(|existing| existing.name.clone());
         for repository in existing.chain([repository]) {
-            let mut request = ListAccess::default();
-            request.repository = repository;
+            let request = ListAccess { repository };
             self.note_surplus(&registry.ask(request).await?, name, &at_harbor, &mut findings);
         }
         Ok(findings)

@@ -1,6 +1,7 @@
 //! Rolling restarts and upgrades behind HAProxy lose no request, and a node that hangs does not hold on to its requests.
 
 use anyhow::{Result, ensure};
+use flotilla_proto::metadata::FEATURE_LEVEL;
 use flotilla_tests::{
     cluster::next_version,
     cluster::{Cluster, server},
@@ -28,6 +29,8 @@ use tokio::{
 };
 
 const LIMIT: Duration = Duration::from_secs(30);
+/// The level of `next_version`.
+const NEXT_LEVEL: u32 = FEATURE_LEVEL + 1;
 /// Number of clients that push and pull, and the time in which each sends [`ROUND`] requests: 200 requests per second in total.
 const CLIENTS: u64 = 10;
 const ROUND: u64 = 5;
@@ -204,9 +207,9 @@ async fn three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request() 
     for number in order {
         replace(&mut cluster, number, next.clone()).await;
     }
-    until_dry_run_says(&cluster, last, "all nodes support level 8").await;
+    until_dry_run_says(&cluster, last, &format!("all nodes support level {NEXT_LEVEL}")).await;
     let (code, said) = upgrade(&cluster, last, &[]).await;
-    assert!(code == Some(0) && said.contains("uses feature level 8"), "{code:?}: {said}");
+    assert!(code == Some(0) && said.contains(&format!("uses feature level {NEXT_LEVEL}")), "{code:?}: {said}");
 
     let rate = load.end().await;
     if let Some(undisturbed) = undisturbed {
@@ -220,7 +223,7 @@ async fn a_new_version_can_be_taken_back_until_the_cluster_is_upgraded() {
     let next = next_version();
     let mut cluster = Cluster::builder().start().await.unwrap();
     cluster.client().push_image("team/app", "v1", "first").await.unwrap();
-    until_dry_run_says(&cluster, 0, "uses feature level 7, the newest of its nodes").await;
+    until_dry_run_says(&cluster, 0, &format!("uses feature level {FEATURE_LEVEL}, the newest of its nodes")).await;
 
     replace(&mut cluster, 0, next.clone()).await;
     replace(&mut cluster, 1, next.clone()).await;
@@ -232,12 +235,12 @@ async fn a_new_version_can_be_taken_back_until_the_cluster_is_upgraded() {
     assert!(code == Some(1) && said.contains("update it"), "{code:?}: {said}");
 
     replace(&mut cluster, 2, next.clone()).await;
-    until_dry_run_says(&cluster, 2, "all nodes support level 8").await;
+    until_dry_run_says(&cluster, 2, &format!("all nodes support level {NEXT_LEVEL}")).await;
     replace(&mut cluster, 1, server()).await;
     replace(&mut cluster, 1, next.clone()).await;
-    until_dry_run_says(&cluster, 1, "all nodes support level 8").await;
+    until_dry_run_says(&cluster, 1, &format!("all nodes support level {NEXT_LEVEL}")).await;
     let (code, said) = upgrade(&cluster, 1, &[]).await;
-    assert!(code == Some(0) && said.contains("uses feature level 8"), "{code:?}: {said}");
+    assert!(code == Some(0) && said.contains(&format!("uses feature level {NEXT_LEVEL}")), "{code:?}: {said}");
 
     // From now on, the old version refuses to start. The attempt must not lose any data.
     cluster.nodes[1].stop().await.unwrap();
@@ -258,7 +261,7 @@ async fn with_autoupgrade_the_last_new_node_upgrades_the_cluster() {
     let builder = Cluster::builder().nodes(1).cluster_section("  autoupgrade: true\n");
     let mut cluster = builder.start().await.unwrap();
     replace(&mut cluster, 0, next).await;
-    until_dry_run_says(&cluster, 0, "uses feature level 8").await;
+    until_dry_run_says(&cluster, 0, &format!("uses feature level {NEXT_LEVEL}")).await;
 }
 
 #[tokio::test]

@@ -54,9 +54,9 @@ pub(super) async fn check(site: &Site, opening: Opening) {
 
     let expected = match opening {
         // This target lacks `copied`, so a rule that had lost its cursor would send it again.
-        Opening::DataDirectory | Opening::Upgrade => json!(["new", "pending"]),
-        // After a restore, the rule compares both sides.
-        Opening::ArchivedLog | Opening::ArchivedSnapshot => json!(["copied", "new", "pending"]),
+        Opening::DataDirectory => json!(["new", "pending"]),
+        // After a restore, and when the cluster reaches level 8, the rule compares both sides.
+        Opening::Upgrade | Opening::ArchivedLog | Opening::ArchivedSnapshot => json!(["copied", "new", "pending"]),
     };
     let list = site.target.client().get(&format!("/v2/{REPOSITORY}/tags/list")).await.unwrap();
     assert_eq!(json_of(list)["tags"], expected);

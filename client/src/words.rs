@@ -1,4 +1,6 @@
-//! Numbers, sizes and times as people read them.
+//! Numbers, sizes and times as people read them, and words as a shell reads them.
+
+use std::borrow::Cow;
 
 /// For example `1,284`.
 pub fn number(n: u64) -> String {
@@ -46,14 +48,18 @@ pub fn ago(at: u64, now: u64) -> String {
     }
 }
 
+/// A name or a path as one argument of a command that people copy into a shell.
+pub fn shell_word(word: &str) -> Cow<'_, str> {
+    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:=@%+,".contains(letter);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.into(),
+        false => format!("'{}'", word.replace('\'', r"'\''")).into(),
+    }
+}
+
 /// Arguments of a program as a shell would read them.
 pub fn command_line(words: &[String]) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:=@%+,".contains(letter);
-    let quoted = |word: &String| match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.clone(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    };
-    words.iter().map(quoted).collect::<Vec<_>>().join(" ")
+    words.iter().map(|word| shell_word(word)).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

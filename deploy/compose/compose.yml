@@ -51,8 +51,8 @@ services:
   balancer:
     image: haproxy:2.6
     restart: unless-stopped
-    # This example has no login. FLOTILLA_PUBLISH=127.0.0.1:5000 keeps it on this machine.
-    ports: ["${FLOTILLA_PUBLISH:-5000}:5000"]
+    # This example has no login. After you have added `auth`, FLOTILLA_PUBLISH=5000 serves other machines.
+    ports: ["${FLOTILLA_PUBLISH:-127.0.0.1:5000}:5000"]
     volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
   trivy:
     profiles: [scanner]

@@ -9,6 +9,9 @@ http:
   trustedproxies: [172.16.0.0/12, 192.168.0.0/16]
   debug:
     addr: :5001
+# HAProxy treats all paths alike.
+ui: {enabled: true}
+api: {enabled: true}
 storage:
   s3:
     bucket: registry

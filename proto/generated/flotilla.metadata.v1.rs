@@ -761,6 +761,9 @@ pub struct WarnOfExpiry {
 pub struct SetUsers {
     #[prost(message, repeated, tag = "1")]
     pub changes: ::prost::alloc::vec::Vec<UserChange>,
+    /// from feature level 8 on: skips a new user whose name another one has in other letter case
+    #[prost(bool, tag = "2")]
+    pub skips_lookalikes: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserChange {
@@ -1863,6 +1866,9 @@ pub struct Policy {
     /// From feature level 8 on. The retention rules also match images whose tag is named after a digest, like `sha256-<hex>`.
     #[prost(bool, tag = "19")]
     pub retention_matches_digest_tags: bool,
+    /// From feature level 8 on. False if `$all` may have been written only because nobody could log in.
+    #[prost(bool, optional, tag = "20")]
+    pub applied_with_auth: ::core::option::Option<bool>,
 }
 /// The part of a namespace's document that only admins change. It is not in the text.
 ///
@@ -2061,6 +2067,9 @@ pub struct RobotSecret {
     /// from feature level 6 on: the secret is from Harbor, and `hash` is its PBKDF2
     #[prost(string, tag = "4")]
     pub salt: ::prost::alloc::string::String,
+    /// from feature level 8 on: the same end by the wall clock; the earlier one counts
+    #[prost(uint64, optional, tag = "5")]
+    pub until_wall: ::core::option::Option<u64>,
 }
 /// The person who has seen a secret, or an earlier one with which the robot has got it. The texts are empty for an operator.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -34,7 +34,7 @@ struct Registry {
 impl Registry {
     /// Starts it, with the robots `ci`, which can push to `team/**`, and `deploy`, which can pull there.
     async fn start(path: &[PathBuf]) -> Self {
-        let cluster = Cluster::builder().start().await.unwrap();
+        let cluster = Cluster::builder().sections("api: {enabled: true}\n").start().await.unwrap();
         let node = &cluster.nodes[0];
         let file = cluster.dir().join("policy.yml");
         fs::write(&file, POLICY).unwrap();

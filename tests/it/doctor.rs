@@ -107,7 +107,7 @@ async fn it_names_a_bucket_that_the_client_cannot_reach() {
 
 #[tokio::test]
 async fn it_names_a_wrong_token_realm_and_a_wrong_password() {
-    let sections = format!("{}access: {{tokens: {{enabled: true}}}}\n", crate::access::users::ENABLED);
+    let sections = [crate::access::users::ENABLED, crate::access::users::FULL_ACCESS].concat();
     let mut cluster = Cluster::builder().nodes(1).sections(&sections).start().await.unwrap();
     let url = cluster.nodes[0].http.clone();
     let created: Value =

@@ -104,3 +104,21 @@ async fn an_endpoint_with_a_new_address_gets_all_that_was_queued() {
     .await;
     node.wait_healthy().await;
 }
+
+#[tokio::test]
+async fn an_upstream_does_not_take_the_names_of_pushed_repositories() {
+    let other = Cluster::builder().nodes(1).start().await.unwrap();
+    other.client().push_image("base", "v1", "base").await.unwrap();
+    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let node = &cluster.nodes[0];
+    node.client().push_image("team/app", "v1", "one").await.unwrap();
+
+    let url = format!("http://{}", other.nodes[0].http.trim_start_matches("http://"));
+    configure(node, &format!("proxy: {{remoteurl: '{url}'}}\n"));
+    until_status_has(node, "make them read-only (team/app)").await;
+    node.client().push_image("team/app", "v2", "two").await.unwrap();
+
+    configure(node, &format!("proxy: {{remoteurl: '{url}', local: ['team/**']}}\n"));
+    until_served(node, "base").await;
+    node.client().push_image("team/app", "v3", "three").await.unwrap();
+}

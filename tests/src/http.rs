@@ -97,7 +97,10 @@ impl Client {
         body: AnyBody,
     ) -> Result<Response> {
         let base = &self.bases[self.next.fetch_add(1, Ordering::Relaxed) % self.bases.len()];
-        let mut request = Request::builder().method(&method).uri(path).header(header::HOST, base);
+        let mut request = Request::builder().method(&method).uri(path);
+        if !headers.iter().any(|(name, _)| header::HOST == *name) {
+            request = request.header(header::HOST, base);
+        }
         for (name, value) in headers {
             request = request.header(*name, *value);
         }

@@ -259,6 +259,11 @@ impl Project {
         self.switch("public") == Some(true)
     }
 
+    /// True if Harbor serves only its signed images.
+    pub fn requires_signatures(&self) -> bool {
+        ["enable_content_trust_cosign", "enable_content_trust"].iter().any(|key| self.switch(key) == Some(true))
+    }
+
     /// True if it is a pull-through cache of an [`Upstream`].
     pub fn is_proxy(&self) -> bool {
         self.registry_id > 0

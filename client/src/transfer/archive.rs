@@ -6,6 +6,7 @@ use crate::{
 };
 use flate2::read::MultiGzDecoder;
 use std::{
+    cell::Cell,
     collections::HashMap,
     fs::File,
     io::{self, BufWriter, Read, Seek as _},
@@ -17,8 +18,8 @@ use std::{
 pub const UNPACKED_BYTES_MAX: u64 = 100 << 30;
 const ENTRIES_MAX: usize = 1_000_000;
 const NAME_BYTES_MAX: usize = 1_024;
-/// Limit for the headers of all entries together. Long names are read into memory.
-const HEADER_BYTES_MAX: u64 = 1 << 30;
+/// Limit for the headers of one entry, with its long names and extended attributes. They are read into memory.
+const HEADER_BYTES_MAX: usize = 1 << 20;
 /// The largest window of `zstd --long`, which takes 2 GiB of memory.
 const ZSTD_WINDOW_LOG_MAX: u32 = 31;
 /// Longest chain of links.
@@ -113,28 +114,41 @@ fn unpack(content: impl Read, bytes_max: u64) -> io::Result<File> {
     Ok(file.into_inner()?)
 }
 
-/// A file of which only a limited number of bytes can be read, however far it is skipped.
-struct Headers<'a>(io::Take<&'a File>);
+/// A file of which only `budget` more bytes can be read, however far it is skipped.
+struct Headers<'a> {
+    file: &'a File,
+    budget: &'a Cell<usize>,
+}
 
 impl Read for Headers<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer)
+        let length = self.file.read(buffer)?;
+        self.budget.set(self.budget.get().checked_sub(length).ok_or(io::ErrorKind::FileTooLarge)?);
+        Ok(length)
     }
 }
 
 impl io::Seek for Headers<'_> {
     fn seek(&mut self, to: io::SeekFrom) -> io::Result<u64> {
-        self.0.get_mut().seek(to)
+        self.file.seek(to)
     }
+}
+
+fn unreadable(error: io::Error) -> io::Error {
+    io::Error::other(match error.kind() {
+        io::ErrorKind::FileTooLarge => "it has an entry whose name or attributes are larger than 1 MiB",
+        _ => "the file is cut off, or is not a tar file; only gzip and zstd are unpacked",
+    })
 }
 
 fn scan(file: &File) -> io::Result<Spots> {
     let length = file.metadata()?.len();
-    let unreadable = |_| io::Error::other("the file is cut off, or is not a tar file; only gzip and zstd are unpacked");
+    let budget = Cell::new(HEADER_BYTES_MAX);
     let mut spots = Spots::new();
     let mut links = HashMap::new();
-    for (number, entry) in tar::Archive::new(Headers(file.take(HEADER_BYTES_MAX))).entries_with_seek()?.enumerate() {
+    for (number, entry) in tar::Archive::new(Headers { file, budget: &budget }).entries_with_seek()?.enumerate() {
         let entry = entry.map_err(unreadable)?;
+        budget.set(HEADER_BYTES_MAX);
         let kind = entry.header().entry_type();
         if kind.is_pax_global_extensions() {
             continue;
@@ -172,4 +186,26 @@ fn scan(file: &File) -> io::Result<Spots> {
         }
     }
     Ok(spots)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write as _;
+
+    #[test]
+    fn a_long_name_is_refused_before_it_is_read() {
+        const NAME_BYTES: u64 = 600 << 20;
+        let mut header = tar::Header::new_gnu();
+        header.set_entry_type(tar::EntryType::GNULongName);
+        header.set_size(NAME_BYTES);
+        header.set_cksum();
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(header.as_bytes()).unwrap();
+        file.set_len(NAME_BYTES + 4 * BLOCK).unwrap();
+        file.rewind().unwrap();
+
+        assert!(scan(&file).unwrap_err().to_string().contains("larger than 1 MiB"));
+        assert!(file.stream_position().unwrap() < 4 << 20);
+    }
 }

@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 /// Number of blobs of one manifest that are copied at once.
 const PARALLEL: usize = 4;
 /// Maximum number of levels below and beside an image, and of its manifests.
-const DEPTH_MAX: usize = 16;
+const DEPTH_MAX: usize = flotilla_proto::oci::NESTING_MAX;
 const MANIFESTS_MAX: usize = 50_000;
 /// Maximum number of blobs whose repository is remembered for mounts.
 const REMEMBERED_MAX: usize = 50_000;

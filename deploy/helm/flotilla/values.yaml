@@ -8,6 +8,10 @@ config: {}
 policy: ""
 policyArguments: [] # for `flotillactl policy apply`, like --remove=120
 
+# Without `config.auth`, `config.access.rules` or `policy`, nobody has access. This lets everybody who reaches the registry pull and
+# push instead, until you set one of them.
+allowAnonymous: false
+
 # For the `condition` of a parent chart; this chart does not read it.
 enabled: true
 # Objects are named RELEASE-flotilla, cut to 45 characters. These replace `flotilla`, or the whole name. Set them before the

@@ -11,6 +11,7 @@ mod foreign_layers;
 mod keeping;
 mod namespaces;
 mod purge;
+mod reachable;
 mod replication;
 mod running;
 mod scans;

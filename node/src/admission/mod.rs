@@ -20,7 +20,7 @@ mod tests;
 
 pub(crate) use download::SMALL_PIECE;
 pub(crate) use load::Metrics;
-pub(crate) use pass::{Pass, Refusal};
+pub(crate) use pass::{Pass, Refusal, network_of};
 pub(crate) use pool::{Charge, Class, Pool};
 
 use leaky_bucket::RateLimiter;

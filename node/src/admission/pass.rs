@@ -3,9 +3,12 @@
 use super::{Admission, BEGUN_WAIT_MAX, Charge, Class, Pool, Rate, Resource, WAIT_MAX};
 use flotilla_client::words::duration;
 use flotilla_proto::admin::load::Usage;
-use std::sync::{
-    Arc, LazyLock, OnceLock,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    net::{IpAddr, Ipv6Addr},
+    sync::{
+        Arc, LazyLock, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 use tokio::{
     task::futures::TaskLocalFuture,
@@ -25,12 +28,22 @@ pub(crate) enum Refusal {
     Rate(Rate),
 }
 
+/// The network of a client: its IPv4 address, or its IPv6 /64, because a client with one IPv6 address usually has the whole /64.
+pub(crate) fn network_of(client: IpAddr) -> IpAddr {
+    match client.to_canonical() {
+        IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64)),
+        v4 => v4,
+    }
+}
+
 pub(crate) struct Pass {
     admission: Arc<Admission>,
     class: Class,
     /// Bytes of its body that the client may send whether or not the node reads them.
     sent_ahead: u64,
     began: Instant,
+    /// The network of the client, or of the proxy if that is not trusted.
+    network: Option<IpAddr>,
     /// Set by [`Pass::identify`].
     caller: OnceLock<Arc<str>>,
     repository: OnceLock<Box<str>>,
@@ -42,12 +55,13 @@ pub(crate) struct Pass {
 }
 
 impl Pass {
-    pub(crate) fn new(admission: &Arc<Admission>, class: Class, sent_ahead: u64) -> Arc<Self> {
+    pub(crate) fn new(admission: &Arc<Admission>, class: Class, sent_ahead: u64, address: Option<IpAddr>) -> Arc<Self> {
         Arc::new(Self {
             admission: admission.clone(),
             class,
             sent_ahead,
             began: Instant::now(),
+            network: address.map(network_of),
             caller: OnceLock::new(),
             repository: OnceLock::new(),
             place: OnceLock::new(),
@@ -60,6 +74,16 @@ impl Pass {
     /// The pass of the request for which the caller runs; `None` for the node's own work, and in tasks that a request has started.
     pub(crate) fn current() -> Option<Arc<Self>> {
         CURRENT.try_with(Arc::clone).ok()
+    }
+
+    /// The network from which the current request has come.
+    pub(crate) fn current_network() -> Option<IpAddr> {
+        CURRENT.try_with(|pass| pass.network).ok()?
+    }
+
+    /// The same as a caller of a [`Pool`], for work that is shared before an account is known.
+    pub(crate) fn current_sender() -> Arc<str> {
+        Self::current_network().map(|network| network.to_string()).unwrap_or_default().into()
     }
 
     /// Makes this the current pass of `work`.

@@ -7,7 +7,7 @@ use tokio::time::{Instant, advance};
 const MIB: u64 = 1 << 20;
 
 fn pass(admission: &Arc<Admission>, caller: &str) -> Arc<Pass> {
-    let pass = Pass::new(admission, Class::Pull, 0);
+    let pass = Pass::new(admission, Class::Pull, 0, None);
     pass.identify(caller.into(), Some("team/app"));
     pass
 }

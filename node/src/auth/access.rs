@@ -13,7 +13,10 @@ use super::{
 use crate::metadata::{MetadataStore, View};
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
-use flotilla_proto::{metadata::V2_TOKEN_LEVEL, wire::metadata as wire};
+use flotilla_proto::{
+    metadata::{FULL_ACCESS_LEVELS, V2_TOKEN_LEVEL},
+    wire::metadata as wire,
+};
 use std::{
     collections::BTreeSet,
     net::IpAddr,
@@ -47,6 +50,8 @@ pub(crate) const TOKEN_PATHS: [&str; 3] = [TOKEN_PATH, V2_TOKEN_PATH, "/token"];
 pub struct Access {
     /// The rules of the configuration.
     configured: Policy,
+    /// True if `configured` is only the default, and does not apply to the sources of users that this node has.
+    users_need_rules: bool,
     passwords: Option<Passwords>,
     /// If it is set, `passwords` leads to it, too.
     local_users: Option<LocalUsers>,
@@ -149,6 +154,7 @@ impl Access {
     pub fn new(policy: Policy, passwords: Option<Passwords>, tokens: Option<Tokens>) -> Self {
         Self {
             configured: policy,
+            users_need_rules: false,
             passwords,
             local_users: None,
             tokens,
@@ -172,24 +178,26 @@ impl Access {
         Self { people, ..self }
     }
 
-    /// Adds the policy, the robots and the logins of the cluster's state.
-    pub fn with_state(self, metadata: Arc<dyn MetadataStore>) -> Self {
-        let records = Arc::new(Records::new(metadata));
-        let (robots, logins) = (
-            Robots::new(records.clone()),
-            StoredLogins::new(records.clone(), self.workloads.clone(), self.people.clone()),
-        );
-        Self { replicated: Some(Replicated { records, robots, logins }), ..self }
+    /// See [`Config::users_need_rules`](crate::config::Config::users_need_rules).
+    pub(crate) fn with_users_who_need_rules(self, users_need_rules: bool) -> Self {
+        Self { users_need_rules, ..self }
     }
 
-    /// Adds the local users, in front of the password file. Call it after [`Access::with_state`].
-    pub(crate) fn with_local_users(mut self, parallel_checks: usize) -> Self {
-        let Some(records) = self.records().cloned() else { return self };
-        let (realm, file) = self.passwords.take().map(|file| (file.realm, file.users)).unzip();
+    /// Adds the policy, the robots and the logins of the cluster's state. With `local_user_checks`, it also puts the local users
+    /// in front of the password file, and verifies that many of their passwords at once.
+    pub fn with_state(mut self, metadata: Arc<dyn MetadataStore>, local_user_checks: Option<usize>) -> Self {
+        let records = Arc::new(Records::new(metadata, self.has_users() || local_user_checks.is_some()));
+        if let Some(parallel) = local_user_checks {
+            let (realm, file) = self.passwords.take().map(|file| (file.realm, file.users)).unzip();
+            let users = LocalUsers::new(records.clone(), file, parallel);
+            let realm = realm.unwrap_or_else(|| REALM.to_owned());
+            self.passwords = Some(Passwords { realm, users: Box::new(users.clone()) });
+            self.local_users = Some(users);
+        }
 
-        let users = LocalUsers::new(records, file, parallel_checks);
-        let passwords = Passwords { realm: realm.unwrap_or_else(|| REALM.to_owned()), users: Box::new(users.clone()) };
-        Self { passwords: Some(passwords), local_users: Some(users), ..self }
+        let robots = Robots::new(records.clone());
+        let logins = StoredLogins::new(records.clone(), self.workloads.clone(), self.people.clone());
+        Self { replicated: Some(Replicated { records, robots, logins }), ..self }
     }
 
     /// The local users, if they are enabled.
@@ -320,11 +328,21 @@ impl Access {
     /// The policy in force. Once the state has had a record about access, it is never the open one.
     pub fn policy(&self) -> Policy {
         static CLOSED: LazyLock<Policy> = LazyLock::new(Policy::authenticated);
+        static NO_RULES: LazyLock<Policy> = LazyLock::new(|| Policy::new(Vec::new()));
         match self.stored() {
             Stored::Policy(policy) => policy,
+            Stored::Accounts | Stored::Nothing if self.lacks_rules() => NO_RULES.clone(),
             Stored::Accounts if self.configured.is_open() => CLOSED.clone(),
             Stored::Accounts | Stored::Nothing => self.configured.clone(),
         }
+    }
+
+    /// True if nobody has given the users a permission yet. A cluster of an earlier release keeps that release's default, and
+    /// cannot be upgraded without rules.
+    pub(crate) fn lacks_rules(&self) -> bool {
+        self.users_need_rules
+            && !matches!(self.stored(), Stored::Policy(_))
+            && !FULL_ACCESS_LEVELS.contains(&self.login_facts().feature_level)
     }
 
     /// The same as the local state has it now, not a moment ago.
@@ -358,7 +376,7 @@ impl Access {
     }
 
     /// True if the configuration has a section `auth`.
-    pub(super) fn has_users(&self) -> bool {
+    pub(crate) fn has_users(&self) -> bool {
         self.passwords.is_some() || self.tokens.is_some() || !self.workloads.is_empty() || !self.people.is_empty()
     }
 

@@ -44,6 +44,11 @@ impl Caller {
         }
     }
 
+    /// True for a robot that an operator or an admin has created.
+    pub(crate) fn is_operators_robot(&self) -> bool {
+        matches!(self, Self::Robot(robot) if robot.is_of_operator)
+    }
+
     /// The claims of its token, if it sent one.
     pub fn claims(&self) -> Option<&Claims> {
         match self {

@@ -1,10 +1,7 @@
 use super::NotVerified;
+use crate::admission::{Pass, network_of};
 use parking_lot::Mutex;
-use std::{
-    collections::HashMap,
-    net::{IpAddr, Ipv6Addr},
-    time::Duration,
-};
+use std::{collections::HashMap, net::IpAddr, time::Duration};
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep},
@@ -90,10 +87,12 @@ impl Delays {
 
     /// Takes a place in the queue; `None` if it is full.
     pub(super) fn place(&self, user: &str, client: Option<IpAddr>) -> Option<Queued<'_>> {
-        let network = client.map(network);
+        let network = client.map(network_of);
         let of_network = network.map(|network| ((None, Some(network)), WAITING_OF_NETWORK));
         let of_user = if network.is_some() { WAITING_OF_USER } else { WAITING_OF_UNKNOWN };
-        let crowds = [((Some(user.to_owned()), network), of_user)].into_iter().chain(of_network);
+        // The peer may be a load balancer, but its guesses must not take the places of other peers.
+        let sender = network.or_else(Pass::current_network);
+        let crowds = [((Some(user.to_owned()), sender), of_user)].into_iter().chain(of_network);
         let mut waiting = self.waiting.lock();
         if crowds.clone().any(|(crowd, most)| waiting.get(&crowd).is_some_and(|count| *count >= most)) {
             return None;
@@ -141,15 +140,7 @@ impl Drop for Queued<'_> {
 
 /// The attempts whose failures count for a client: those of the same user, and those from the same network.
 fn crowds(user: &str, client: Option<IpAddr>) -> impl Iterator<Item = Crowd> {
-    [(Some(user.to_owned()), None)].into_iter().chain(client.map(|client| (None, Some(network(client)))))
-}
-
-/// The network of a client: its IPv4 address, or its IPv6 /64, because a client with one IPv6 address usually has the whole /64.
-fn network(client: IpAddr) -> IpAddr {
-    match client.to_canonical() {
-        IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64)),
-        v4 => v4,
-    }
+    [(Some(user.to_owned()), None)].into_iter().chain(client.map(|client| (None, Some(network_of(client)))))
 }
 
 #[cfg(test)]

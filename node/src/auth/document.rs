@@ -19,6 +19,7 @@ use super::{
     rules::{ANYONE, AUTHENTICATED},
 };
 use crate::config::{YamlFix, read_yaml};
+use flotilla_client::text::visible;
 use flotilla_proto::{
     admin::{
         access::{Mistake, POLICY_BYTES_MAX},
@@ -284,6 +285,13 @@ impl Document {
             trust: Some(this.trust).filter(|trust| trust.encoded_len() > 0),
             ..Default::default()
         }
+    }
+
+    /// The text of a stored document for its readers. The author's text is left out if a terminal could hide a part of it, as
+    /// it does with a line that a carriage return overwrites.
+    pub(super) fn shown_text(&self, stored: String) -> String {
+        let is_plain = |part: &str| visible(part) == part;
+        if stored.split(['\n', '\t']).all(is_plain) { stored } else { self.write() }
     }
 
     /// Members of groups, rules and settings, each under its one-line form. Their order has no effect.

@@ -189,6 +189,11 @@ impl Listing {
         Scope::of(self.policy.patterns(&self.caller, Right::Pull).iter().cloned())
     }
 
+    /// See [`Policy::sees_former_images`].
+    pub(crate) fn sees_former_images(&self, repository: &RepositoryName) -> bool {
+        self.policy.sees_former_images(&self.caller, repository)
+    }
+
     /// The repositories for which [`Listing::shows`] is true. As in registry:2, the catalog token of another server shows all.
     pub(crate) fn catalog_scope(&self) -> Scope {
         if matches!(self.caller, Caller::Guest(_)) { Scope::of(["**".to_owned()]) } else { self.scope() }

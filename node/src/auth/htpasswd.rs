@@ -18,6 +18,8 @@ use tracing::{debug, info, warn};
 
 /// Cost of the hash that is verified for unknown users, if the file has no hashes.
 const COST: u32 = 10;
+/// Highest cost that is verified, which is the highest that `htpasswd` writes. It takes seconds, and each further step doubles that.
+pub(super) const COST_MAX: u32 = 17;
 /// Largest file in bytes: about 900,000 users.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// Number of ignored lines that a warning names.
@@ -143,7 +145,8 @@ impl Hashes {
             let (lines, more) = (named.join(", "), if ignored > IGNORED_NAMED { " and more" } else { "" });
             warn!(
                 ignored,
-                "ignoring line {lines}{more} of the password file: expected `user:bcrypt-hash` (htpasswd -B)"
+                "ignoring line {lines}{more} of the password file: expected `user:bcrypt-hash` (htpasswd -B), with a cost of \
+                 at most {COST_MAX}"
             );
         }
 
@@ -167,8 +170,9 @@ pub(super) fn stand_in(cost: u32) -> String {
 
 /// True if the password matches the hash. Blocks for a time that depends only on the cost of the hash.
 pub(super) fn verify_bcrypt(password: &str, hash: &str) -> bool {
+    let Some(cost) = bcrypt_cost(hash) else { return false };
     let Ok(matches) = bcrypt::verify(password, hash) else { return false };
-    debug!(cost = bcrypt_cost(hash), "computed a bcrypt hash");
+    debug!(cost, "computed a bcrypt hash");
     matches
 }
 
@@ -182,16 +186,17 @@ pub(super) fn is_bcrypt(hash: &str) -> bool {
     hash.len() == 60 && hash.parse::<bcrypt::HashParts>().is_ok() && bcrypt_cost(hash).is_some()
 }
 
-/// Cost of a hash, if bcrypt supports it.
+/// Cost of a hash, if it is within the limits.
 fn bcrypt_cost(hash: &str) -> Option<u32> {
     let cost = hash.get(4..6)?.parse().ok()?;
-    (4..=31).contains(&cost).then_some(cost)
+    (4..=COST_MAX).contains(&cost).then_some(cost)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::{
+        admission::{Admission, Class, Pass},
         auth::password_checks::{ASKING_MAX, REMEMBERED, REMEMBERED_MAX, WAITING_MAX},
         files::INTERVAL,
     };
@@ -268,7 +273,7 @@ mod tests {
         let file = file(&line("ann", "one"));
         let users = Htpasswd::open(file.path(), 1).unwrap();
         users.verify("ann", "one", None).await.unwrap();
-        let _places = users.checks.waiting.acquire_many(WAITING_MAX as u32).await.unwrap();
+        let _places = users.checks.waiting.try_take(&"others".into(), Class::Pull, WAITING_MAX).unwrap();
         for _ in 0..3 {
             tokio::time::advance(REMEMBERED * 2 / 3).await;
             assert_eq!(users.verify("ann", "one", None).await, Ok(()));
@@ -290,7 +295,7 @@ mod tests {
         let file = file(&line("ann", "one"));
         let users = Htpasswd::open(file.path(), 1).unwrap();
         users.verify("ann", "one", None).await.unwrap();
-        let _places = users.checks.waiting.acquire_many(WAITING_MAX as u32).await.unwrap();
+        let _places = users.checks.waiting.try_take(&"others".into(), Class::Pull, WAITING_MAX).unwrap();
         for guess in 0..=REMEMBERED_MAX {
             assert_eq!(users.verify("ann", &guess.to_string(), None).await, Err(NotVerified::Busy));
         }
@@ -332,7 +337,7 @@ mod tests {
         let file = file(&line("ann", "one"));
         let users = Htpasswd::open(file.path(), 2).unwrap();
         (0..10).for_each(|_| users.checks.delays.failed("ann", None));
-        let guess = |number: usize| {
+        let guess = |number: u64| {
             let users = &users;
             async move {
                 for round in 0.. {
@@ -353,15 +358,51 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_flood_of_guesses_delays_another_address_by_one_round() {
+        let file = file(&line("ann", "one"));
+        let users = Htpasswd::open(file.path(), 1).unwrap();
+        let from = |last: u8| Pass::new(&Admission::new(None, 0, 0), Class::Pull, 0, Some([192, 0, 2, last].into()));
+        let turn = users.checks.verifying.acquire().await.unwrap();
+
+        let names: Vec<String> = (0..2 * WAITING_MAX).map(|number| number.to_string()).collect();
+        let guesses = names.iter().map(|name| from(1).scope(users.verify(name, "guess", None)));
+        let mut attempts: FuturesUnordered<_> = guesses.collect();
+        // The guesses that find no place are refused, and the others wait.
+        for _ in 0..2 * WAITING_MAX - WAITING_MAX * 7 / 8 {
+            assert_eq!(attempts.next().await, Some(Err(NotVerified::Busy)));
+        }
+        let mut own = Box::pin(from(2).scope(users.verify("ann", "one", None)));
+        assert_eq!((&mut own).now_or_never(), None);
+        drop(turn);
+
+        let mut guesses_before = 0;
+        let result = loop {
+            tokio::select! {
+                result = &mut own => break result,
+                Some(_) = attempts.next() => guesses_before += 1,
+            }
+        };
+        assert!(result.is_ok() && guesses_before <= 2, "{result:?} after {guesses_before} guesses");
+    }
+
+    #[test]
+    fn a_costly_hash_is_neither_accepted_nor_computed() {
+        let hash = |cost: u32| line("", "x").trim()[1..].replace("$04$", &format!("${cost}$"));
+        assert!(is_bcrypt(&hash(COST_MAX)) && !is_bcrypt(&hash(COST_MAX + 1)));
+        assert!(!verify_bcrypt("x", &hash(31)));
+    }
+
+    #[tokio::test]
     async fn attempts_that_wait_are_bounded() {
         let file = file(&line("ann", "one"));
         let users = Htpasswd::open(file.path(), 1).unwrap();
-        let places = users.checks.waiting.acquire_many(WAITING_MAX as u32).await.unwrap();
+        let places = users.checks.waiting.try_take(&"others".into(), Class::Pull, WAITING_MAX).unwrap();
         assert_eq!(users.verify("ann", "one", None).await, Err(NotVerified::Busy));
         drop(places);
         let _turn = users.checks.verifying.acquire().await.unwrap();
-        let more = 9;
-        let mut asked: FuturesUnordered<_> = (0..ASKING_MAX + more).map(|_| users.verify("ann", "two", None)).collect();
+        // An eighth of the places is left for other addresses.
+        let more = ASKING_MAX / 8;
+        let mut asked: FuturesUnordered<_> = (0..ASKING_MAX).map(|_| users.verify("ann", "two", None)).collect();
         for _ in 0..more {
             assert_eq!(asked.next().await, Some(Err(NotVerified::Busy)));
         }

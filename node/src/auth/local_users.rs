@@ -19,7 +19,7 @@ use crate::{
     metadata::{self, View},
 };
 use async_trait::async_trait;
-use flotilla_proto::{admin::users::ChangePassword, wire::metadata as wire};
+use flotilla_proto::{admin::users::ChangePassword, metadata::SAFE_ACCESS_LEVEL, wire::metadata as wire};
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use tokio::task::spawn_blocking;
 
@@ -140,10 +140,16 @@ impl LocalUsers {
     /// Fails if the user has changed since their record was read.
     pub(super) async fn apply(&self, change: wire::UserChange) -> Result<(), Error> {
         let conflict = format!("somebody else has just changed the user {}: try again", change.name);
-        match self.0.records.change(wire::SetUsers { changes: vec![change] }).await? {
+        match self.apply_all(vec![change]).await? {
             0 => Err(Error::Conflict(conflict)),
             _ => Ok(()),
         }
+    }
+
+    /// Returns the number of changes that no concurrent request has overtaken.
+    pub(super) async fn apply_all(&self, changes: Vec<wire::UserChange>) -> Result<u64, Error> {
+        let skips_lookalikes = self.0.records.ensure_level(SAFE_ACCESS_LEVEL).is_ok();
+        self.0.records.change(wire::SetUsers { changes, skips_lookalikes }).await
     }
 }
 

@@ -28,6 +28,7 @@ mod left_behind;
 pub(crate) mod local_users;
 mod login;
 mod lookup;
+mod open_rules;
 mod own_access;
 mod password_checks;
 mod pattern;

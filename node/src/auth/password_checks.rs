@@ -2,10 +2,15 @@
 //!
 //! Verified passwords are remembered as keyed hashes, because a pull would otherwise compute the slow one about twenty times. It
 //! runs outside the async threads, with limited parallelism. Failed attempts of a user delay the next ones.
+//!
+//! The addresses from which attempts come take turns, and none gets all places in the queue. Behind a load balancer that is not in
+//! `http.trustedproxies`, all clients count as one.
 
 use super::{NotVerified, delay::Delays, records::fingerprint};
+use crate::admission::{Class, Pass, Pool};
 use parking_lot::Mutex;
-use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
+use quick_cache::sync::Cache;
+use std::{collections::HashMap, convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
 use tokio::{
     sync::{OnceCell, Semaphore},
     task::spawn_blocking,
@@ -18,18 +23,23 @@ pub(super) const REMEMBERED: Duration = Duration::from_secs(12 * 3600);
 /// Maximum number of remembered passwords.
 pub(super) const REMEMBERED_MAX: usize = 10_000;
 /// Maximum number of attempts that wait for their turn. This includes attempts whose clients have disconnected.
-pub(super) const WAITING_MAX: usize = 64;
+pub(super) const WAITING_MAX: u64 = 64;
 /// Maximum number of requests that wait for these attempts. It is lower than the default of `limits.requests`, so that other
 /// requests are still answered.
-pub(super) const ASKING_MAX: usize = 1_024;
+pub(super) const ASKING_MAX: u64 = 1_024;
+/// Number of addresses whose queues are remembered. Far fewer can have a place at once.
+const QUEUES_MAX: usize = 1_024;
 
 pub(super) struct PasswordChecks {
     /// Secret key of the hashes in memory: they are useless outside this process.
     key: [u8; 32],
     pub(super) verified: Mutex<HashMap<[u8; 32], Verified>>,
     pub(super) verifying: Arc<Semaphore>,
-    asking: Semaphore,
-    pub(super) waiting: Semaphore,
+    /// For each address, the attempts that may line up for `verifying`. So another address waits for one round only.
+    queues: Cache<Arc<str>, Arc<Semaphore>>,
+    parallel: usize,
+    asking: Arc<Pool>,
+    pub(super) waiting: Arc<Pool>,
     pub(super) delays: Delays,
 }
 
@@ -47,8 +57,10 @@ impl PasswordChecks {
             key: rand::random(),
             verified: Mutex::default(),
             verifying: Arc::new(Semaphore::new(parallel)),
-            asking: Semaphore::new(ASKING_MAX),
-            waiting: Semaphore::new(WAITING_MAX),
+            queues: Cache::new(QUEUES_MAX),
+            parallel,
+            asking: Pool::new(ASKING_MAX),
+            waiting: Pool::new(WAITING_MAX),
             delays: Delays::default(),
         }
     }
@@ -69,11 +81,15 @@ impl PasswordChecks {
             return matches.then_some(()).ok_or(NotVerified::Wrong);
         }
 
-        let _asks = self.asking.try_acquire().map_err(|_| NotVerified::Busy)?;
+        let sender = Pass::current_sender();
+        let _asks = self.asking.try_take(&sender, Class::Pull, 1).ok_or(NotVerified::Busy)?;
         // Concurrent requests with the same password, such as the many requests of one pull, share one attempt and its place.
         let attempt = || async {
             self.delays.wait(user, client).await?;
-            let _place = self.waiting.try_acquire().map_err(|_| NotVerified::Busy)?;
+            let _place = self.waiting.try_take(&sender, Class::Pull, 1).ok_or(NotVerified::Busy)?;
+            let new_queue = || Ok::<_, Infallible>(Arc::new(Semaphore::new(self.parallel)));
+            let Ok(queue) = self.queues.get_or_insert_with(&sender, new_queue);
+            let _next_of_sender = queue.acquire().await.expect("the semaphore is never closed");
             let turn = self.verifying.clone().acquire_owned().await.expect("the semaphore is never closed");
             let password = password.to_owned();
             let hash = hash.to_owned();

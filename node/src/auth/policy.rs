@@ -4,6 +4,7 @@
 use super::{
     Caller, Listing, Right, Scope,
     grant::{Grant, Kind},
+    open_rules,
     pattern::{covers, matches},
     robots::Allowed,
     rules::{self, Identity, Reason, Rules},
@@ -17,6 +18,7 @@ use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};
 use quick_cache::{Weighter, sync::Cache};
 use sha2::{Digest as _, Sha256};
 use std::{collections::BTreeSet, sync::Arc};
+use tracing::warn;
 
 pub use crate::config::{AccessRule as Rule, Who};
 
@@ -102,10 +104,17 @@ impl Policy {
     }
 
     /// The policy of the cluster's log, with the documents of all namespaces. It shares the unchanged ones with that from `before`.
-    pub(super) fn stored(view: &View, before: Option<&Self>) -> Result<Self, metadata::Error> {
-        let policy = view.policy()?.unwrap_or_default();
+    pub(super) fn stored(view: &View, before: Option<&Self>, has_auth: bool) -> Result<Self, metadata::Error> {
+        let mut policy = view.policy()?.unwrap_or_default();
         let version = policy.version;
         let before = before.filter(|before| before.version() == version);
+        let closed = if has_auth { open_rules::close(&mut policy) } else { Vec::new() };
+        for number in closed.into_iter().filter(|_| before.is_none()) {
+            warn!(
+                "rule {number} of the policy applies to `$authenticated` instead of `$all`, because this node has `auth`"
+            );
+        }
+
         let mut rules = Rules::of_policy(policy);
         for (name, record) in view.namespaces()? {
             let known = before.and_then(|before| before.rules().document(&name));
@@ -146,9 +155,8 @@ impl Policy {
     /// True if the caller may pair another site with this one, or report what it uses. Both overrule retention, so a right in some
     /// repositories is only enough for a robot that an operator has created.
     pub(crate) fn may_act_for_site(&self, caller: &Caller, right: Right) -> bool {
-        let is_operators_robot = matches!(caller, Caller::Robot(robot) if robot.is_of_operator);
         let has_right_everywhere = || caller.claims().is_none() && self.patterns(caller, right).contains(ALL);
-        is_operators_robot || self.role(caller) == Role::Admin || has_right_everywhere()
+        caller.is_operators_robot() || self.role(caller) == Role::Admin || has_right_everywhere()
     }
 
     /// True if the caller may change the document of a namespace.
@@ -237,6 +245,13 @@ impl Policy {
             return Ok(Grant::new(repository.clone(), self.tag_limits(caller, K::RIGHT, repository)));
         }
         Err(Denied { right: K::RIGHT, repository: repository.clone() })
+    }
+
+    /// True if the caller may find the images of a repository that no tag leads to: overwritten, untagged and deleted ones. People
+    /// correct a leak by pushing again, so other readers reach such an image only by its whole digest.
+    pub(crate) fn sees_former_images(&self, caller: &Caller, repository: &RepositoryName) -> bool {
+        [Right::Push, Right::Delete].into_iter().any(|right| self.permits(caller, right, repository))
+            || self.role(caller) != Role::User
     }
 
     /// The rules that give a right to the caller, if all of them limit it to some tags.

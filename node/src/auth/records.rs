@@ -71,6 +71,8 @@ pub(super) struct LoginFacts {
 /// Reads and changes the records.
 pub(super) struct Records {
     pub(super) metadata: Arc<dyn MetadataStore>,
+    /// True if the configuration has a section `auth`. It decides how the policy is read (`open_rules`).
+    has_auth: bool,
     /// With the time at which it was read.
     known: RwLock<(Stored, Option<Instant>)>,
     /// Read together with `known`.
@@ -104,11 +106,12 @@ pub(super) fn fingerprint(key: &[u8; 32], texts: &[&str]) -> [u8; 32] {
 }
 
 impl Records {
-    pub(super) fn new(metadata: Arc<dyn MetadataStore>) -> Self {
+    pub(super) fn new(metadata: Arc<dyn MetadataStore>, has_auth: bool) -> Self {
         // Nothing is permitted until the state was read.
         let known = RwLock::new((Stored::Policy(Policy::new(Vec::new())), None));
         Self {
             metadata,
+            has_auth,
             known,
             facts: RwLock::default(),
             failed: Mutex::default(),
@@ -145,7 +148,7 @@ impl Records {
                     if former.is_none_or(|policy| policy.version() != version) {
                         info!("version {version} of the policy is in force; the configuration gives no rights");
                     }
-                    Ok(Stored::Policy(Policy::stored(&view, former)?))
+                    Ok(Stored::Policy(Policy::stored(&view, former, self.has_auth)?))
                 }
             }
         });

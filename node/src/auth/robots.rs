@@ -26,7 +26,11 @@ use crate::{
     metadata::{self, View},
 };
 use flotilla_proto::{
-    admin::access::ImportRobot, browse::Time, metadata::WORK_MAX, oci::RepositoryName, wire::metadata as wire,
+    admin::access::ImportRobot,
+    browse::Time,
+    metadata::{SAFE_ACCESS_LEVEL, WORK_MAX},
+    oci::RepositoryName,
+    wire::metadata as wire,
 };
 use parking_lot::Mutex;
 use std::{
@@ -100,9 +104,27 @@ pub(super) fn receiver(robot: &wire::Robot, secret: &wire::RobotSecret) -> wire:
     secret.receiver.clone().unwrap_or_else(creator)
 }
 
+/// The time in milliseconds for which a secret still works; `None` if it has no end. The replicated clock stands still while the
+/// cluster is down, and the wall clock can be set back, so the earlier end counts.
+pub(super) fn time_left(secret: &wire::RobotSecret, mono: u64) -> Option<u64> {
+    let by_mono = secret.until_mono.map(|until| until.saturating_sub(mono));
+    let by_wall = secret.until_wall.map(|until| until.saturating_sub(clock::wall_ms()));
+    by_mono.into_iter().chain(by_wall).min()
+}
+
 /// The end of a secret by the wall clock.
 pub(super) fn end_of(secret: &wire::RobotSecret, mono: u64) -> Option<Time> {
-    Some(Time((clock::wall_ms() + secret.until_mono?).saturating_sub(mono)))
+    let by_mono = (clock::wall_ms() + secret.until_mono?).saturating_sub(mono);
+    Some(Time(secret.until_wall.map_or(by_mono, |by_wall| by_wall.min(by_mono))))
+}
+
+/// Makes a secret end after `left_ms`, unless it ends earlier.
+fn end_after(secret: &mut wire::RobotSecret, left_ms: u64, cluster: &wire::Cluster) {
+    let earlier = |present: Option<u64>, now: u64| present.into_iter().chain([now.saturating_add(left_ms)]).min();
+    secret.until_mono = earlier(secret.until_mono, cluster.mono);
+    if cluster.feature_level >= SAFE_ACCESS_LEVEL {
+        secret.until_wall = earlier(secret.until_wall, clock::wall_ms());
+    }
 }
 
 /// A name without its namespace.
@@ -116,7 +138,7 @@ fn meant_name(view: &View, typed: &str, hash: &[u8]) -> Result<String, metadata:
 }
 
 pub(super) fn has_ended(secret: &wire::RobotSecret, mono: u64) -> bool {
-    secret.until_mono.is_some_and(|until| until <= mono)
+    time_left(secret, mono) == Some(0)
 }
 
 impl Allowed {

@@ -21,6 +21,7 @@ use super::{
     Access, StoredLogins,
     confirmation::{confirm, succeed, weigh},
     document::{self, Document},
+    open_rules,
     pattern::{Template, matches},
     plan::{Change, DocumentPlan},
     records::{Error, Records},
@@ -81,7 +82,9 @@ pub struct Steward<'a> {
 impl Steward<'_> {
     /// The policy; before the first one, the rules of the configuration in the same form.
     pub async fn policy(&self) -> Result<access::Policy, Error> {
-        let wire::Policy { version, text, applied_wall, .. } = self.present().await?;
+        let present = self.present().await?;
+        let wire::Policy { version, applied_wall, .. } = present;
+        let text = Document { version: Some(version), ..Document::of_record(present.clone()) }.shown_text(present.text);
         Ok(access::Policy { version, applied: (version > 0).then_some(Time(applied_wall)), text })
     }
 
@@ -174,6 +177,8 @@ impl Steward<'_> {
 
         plan.warnings.extend(self.robot_warnings(in_force.clone(), record.clone()).await?);
         plan.mistakes.extend(succeed(&mut record, &in_force, &cluster));
+        let has_auth = self.access.has_users();
+        plan.mistakes.extend(open_rules::check_successor(&mut record, &in_force, has_auth, cluster.feature_level));
         plan.is_new &= plan.mistakes.is_empty();
         if plan.mistakes.is_empty() {
             self.forecast(&record, &mut plan).await?;

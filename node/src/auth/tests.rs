@@ -20,7 +20,18 @@ const FIRST: &str =
 fn open_registry(level: u32) -> Access {
     let metadata = Arc::new(LocalStore::new());
     metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).unwrap();
-    Access::open().with_state(metadata)
+    Access::open().with_state(metadata, None)
+}
+
+#[test]
+fn users_lose_the_full_access_of_an_earlier_release_only_with_the_feature_level() {
+    for (level, has_access) in [(1, false), (7, true), (8, false)] {
+        let metadata = Arc::new(LocalStore::new());
+        metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).unwrap();
+        let access = Access::new(Policy::authenticated(), None, None).with_users_who_need_rules(true);
+        let policy = access.with_state(metadata, Some(1)).policy();
+        assert_eq!(policy.admits(&Caller::User("ann".into())), has_access, "level {level}");
+    }
 }
 
 #[test]
@@ -245,7 +256,7 @@ async fn at_level_4_a_person_stays_as_long_as_their_last_login_and_a_late_review
     let yaml = "{storage: filesystem, auth: {ldap: {urls: 'ldap://localhost:1', userbase: a, outage: 60d}}}";
     let (config, metadata) = (from_yaml(yaml, []).unwrap().config, Arc::new(LocalStore::new()));
     metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: 4 })).unwrap();
-    let access = Access::open().with_people(People::open(&config).unwrap()).with_state(metadata.clone());
+    let access = Access::open().with_people(People::open(&config).unwrap()).with_state(metadata.clone(), None);
     let (logins, hours) = (access.logins().unwrap(), |count: u64| std::time::Duration::from_secs(count * 3600));
     let ann = Person { name: "ldap:ann".to_owned(), source: "directory ldap".to_owned(), ..Person::default() };
     metadata.advance(hours(1)).unwrap();

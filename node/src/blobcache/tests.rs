@@ -237,7 +237,7 @@ async fn a_full_cache_keeps_blocks_for_which_it_had_no_room_when_they_were_reque
     let node = Node::new(8);
     let (old, new) = (node.blob(&[7 * BLOCK]).await, node.blob(&[6 * BLOCK]).await);
     for (blob, blocks) in [(&old, 7), (&new, 6), (&new, 0)] {
-        let pass = Pass::new(&Admission::new(None, 512 * BLOCK, 0), Class::Pull, 0);
+        let pass = Pass::new(&Admission::new(None, 512 * BLOCK, 0), Class::Pull, 0, None);
         assert!(pass.scope(node.read(blob, blob.whole())).await);
         assert_eq!(node.fetched(), blocks * BLOCK);
         node.wait_until_idle().await;
@@ -286,7 +286,7 @@ fn a_first_pull_does_not_wait_for_a_disk_that_hangs() {
         let (resume_disk, hang) = std::sync::mpsc::sync_channel::<()>(0);
         tokio::task::spawn_blocking(move || hang.recv());
 
-        let pass = Pass::new(&Admission::new(Some(512 * BLOCK), 0, 0), Class::Pull, 0);
+        let pass = Pass::new(&Admission::new(Some(512 * BLOCK), 0, 0), Class::Pull, 0, None);
         let pull = pass.scope(node.read(&blob, blob.whole()));
         assert!(tokio::time::timeout(LIMIT, pull).await.unwrap());
         assert_eq!(node.fetched(), blob.whole().end);

@@ -408,7 +408,7 @@ mod tests {
         let budget = Budget::new(PAGE, BUFFER_MAX, folder.path().to_owned(), Metrics::default());
         let admission = crate::admission::Admission::new(None, 512 * PAGE as u64, 0);
         let [slow, other] = ["slow", "other"].map(|caller| {
-            let pass = Pass::new(&admission, Class::Push, 0);
+            let pass = Pass::new(&admission, Class::Push, 0, None);
             pass.identify(caller.into(), None);
             Disk::OfClient(pass)
         });

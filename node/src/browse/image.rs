@@ -5,12 +5,12 @@ use super::{
     attached::{self, attached_to},
     configs,
     documents::{self, Manifest, Manifests},
-    indexes_of, last_pull, named, repository, resolve, tags_of,
+    last_pull, named, repository, resolve, tags_of, visible_indexes,
 };
 use crate::{
     auth::{Everything, Grant, Pull},
-    keeping::{Rules, runs_in},
-    metadata::View,
+    keeping::runs_in,
+    metadata::{View, query::RepositoryId},
 };
 use flotilla_proto::{
     browse::{self, Content, Former, FormerImage, Image, Layer, Platform},
@@ -23,21 +23,29 @@ const LAYERS_MAX: usize = 64;
 
 impl Browser {
     /// Describes an image. Of an index, it shows the manifest `platform`, or else the first one. With `everything`, it also counts
-    /// the other repositories that have each layer.
+    /// the other repositories that have each layer. Without `sees_former_images`, a tag has no history.
     pub async fn image(
         &self,
         grant: &Grant<Pull>,
         reference: &Reference,
         platform: Option<Digest>,
         everything: Option<Everything>,
+        sees_former_images: bool,
     ) -> Result<Image, Error> {
         let (name, reference) = (grant.repository().clone(), reference.clone());
         let registry = self.registry.clone();
         let read = self.read(move |view| {
-            let (mut image, config) = describe(view, &name, &reference, platform, everything.is_some())?;
+            let (mut image, config) =
+                describe(view, &name, &reference, platform, everything.is_some(), sees_former_images)?;
             let rules = registry.rules(view, name.as_str())?;
             match &reference {
-                Reference::Tag(tag) => describe_tag(view, &rules, (&name, tag), &mut image)?,
+                Reference::Tag(tag) => {
+                    let found = repository(view, &name)?;
+                    image.kept = rules.kept(view, (name.as_str(), &found), &[tag.as_str()])?.into_values().next();
+                    if sees_former_images {
+                        add_history(view, found.id, tag, &mut image)?;
+                    }
+                }
                 Reference::Digest(digest) => {
                     image.kept = rules.kept_untagged(view, (name.as_str(), &repository(view, &name)?), digest)?
                 }
@@ -84,6 +92,7 @@ fn describe(
     reference: &Reference,
     platform: Option<Digest>,
     sees_all: bool,
+    sees_former_images: bool,
 ) -> Result<(Image, Option<Digest>), Error> {
     let id = repository(view, name)?.id;
     let digest = resolve(view, id, reference)?;
@@ -130,7 +139,7 @@ fn describe(
         attached,
         tags: tags_of(view, id, &digest, NAMED_MAX)?,
         tag_count: record.tags,
-        indexes: indexes_of(view, id, &digest, NAMED_MAX)?,
+        indexes: visible_indexes(view, id, &digest, sees_former_images)?,
         subject: subject.map(|subject| named(view, id, &subject)).transpose()?,
         pulled: last_pull(record.pulled_wall),
         runs: runs_in(view, name, &Reference::Digest(digest))?,
@@ -144,21 +153,13 @@ fn describe(
     Ok((image, configured.and_then(|(_, manifest)| manifest.config.as_ref()?.digest())))
 }
 
-/// Adds the rule that names the tag, and its history.
-fn describe_tag(
-    view: &View,
-    rules: &Rules,
-    (name, tag): (&RepositoryName, &Tag),
-    image: &mut Image,
-) -> Result<(), Error> {
-    let found = repository(view, name)?;
-    image.kept = rules.kept(view, (name.as_str(), &found), &[tag.as_str()])?.into_values().next();
-    for former in view.history(found.id, tag)? {
+fn add_history(view: &View, id: RepositoryId, tag: &Tag, image: &mut Image) -> Result<(), Error> {
+    for former in view.history(id, tag)? {
         let Some(digest) = Digest::from_bytes(&former.digest) else { continue };
-        let (set, exists) = (view.stamp(former.at_wall, former.by), view.manifest(found.id, &digest)?.is_some());
+        let (set, exists) = (view.stamp(former.at_wall, former.by), view.manifest(id, &digest)?.is_some());
         image.history.push(Former { digest: digest.to_string(), set, exists });
         if exists {
-            let tags = tags_of(view, found.id, &digest, NAMED_MAX)?;
+            let tags = tags_of(view, id, &digest, NAMED_MAX)?;
             image.former_images.insert(digest.to_string(), FormerImage { tags, state: None });
         }
     }

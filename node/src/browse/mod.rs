@@ -138,9 +138,25 @@ fn named(view: &View, id: RepositoryId, digest: &Digest) -> Result<Named, Error>
     Ok(Named { digest: digest.to_string(), tag: tags_of(view, id, digest, 1)?.pop() })
 }
 
-/// An index that lists a manifest; one with a tag, if possible.
-fn index_of(view: &View, id: RepositoryId, digest: &Digest) -> Result<Option<Named>, Error> {
-    Ok(indexes_of(view, id, digest, NAMED_MAX)?.into_iter().min_by_key(|index| index.tag.is_none()))
+/// An index that lists a manifest, and that the reader may find; one with a tag, if possible.
+fn index_of(view: &View, id: RepositoryId, digest: &Digest, sees_former_images: bool) -> Result<Option<Named>, Error> {
+    Ok(visible_indexes(view, id, digest, sees_former_images)?.into_iter().min_by_key(|index| index.tag.is_none()))
+}
+
+/// An overwritten index may share a platform with the present one.
+fn visible_indexes(
+    view: &View,
+    id: RepositoryId,
+    digest: &Digest,
+    sees_former_images: bool,
+) -> Result<Vec<Named>, Error> {
+    let mut visible = Vec::new();
+    for index in view.parents(id, digest, NAMED_MAX)? {
+        if sees_former_images || view.is_reachable_by_tag(id, &index)? {
+            visible.push(named(view, id, &index)?);
+        }
+    }
+    Ok(visible)
 }
 
 /// Some of the indexes that list a manifest.

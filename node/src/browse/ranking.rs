@@ -44,17 +44,18 @@ impl Browser {
 
     /// Searches the images that `listing` shows.
     pub(crate) async fn rank(&self, listing: &Listing, request: &SearchFindings) -> Result<Ranking, Error> {
-        self.rank_until(Instant::now() + READING_LIMIT, listing.scope(), request).await
+        self.rank_until(Instant::now() + READING_LIMIT, listing.scope(), listing, request).await
     }
 
-    /// The same, but reads reports from the store only until `deadline`.
+    /// The same within `scope`. It reads reports from the store only until `deadline`.
     pub(super) async fn rank_until(
         &self,
         deadline: Instant,
         scope: Scope,
+        listing: &Listing,
         request: &SearchFindings,
     ) -> Result<Ranking, Error> {
-        let mut search = Search::new(self.registry.clone(), scope, request)?;
+        let mut search = Search::new(self.registry.clone(), scope, listing.clone(), request)?;
 
         // Each step gives up its thread, so that other pages need not wait for a long search.
         while !search.is_done() {
@@ -63,9 +64,10 @@ impl Browser {
             search = self.read(move |view| search.step(view, reports)).await?;
         }
 
+        let listing = listing.clone();
         let describe_rows = move |view: &View| {
             let (ranking, rows) = search.finish();
-            let cases: Result<Vec<Case>, Error> = rows.iter().map(|row| case(view, row)).collect();
+            let cases: Result<Vec<Case>, Error> = rows.iter().map(|row| case(view, &listing, row)).collect();
             Ok((ranking, rows.into_iter().zip(cases?)))
         };
         let (mut ranking, rows) = self.read(describe_rows).await?;
@@ -99,11 +101,11 @@ impl Browser {
 }
 
 /// A row with the tags of its image, and the time at which its finding was first seen there.
-fn case(view: &View, ImageRow { image, finding }: &ImageRow) -> Result<Case, Error> {
+fn case(view: &View, listing: &Listing, ImageRow { image, finding }: &ImageRow) -> Result<Case, Error> {
     let holder = Holder {
         repository: image.repository.to_string(),
         image: named(view, image.repository_id, &image.digest)?,
-        index: index_of(view, image.repository_id, &image.digest)?,
+        index: index_of(view, image.repository_id, &image.digest, listing.sees_former_images(&image.repository))?,
     };
 
     let summary = view.findings(image.repository_id, &image.digest)?.unwrap_or_default();

@@ -52,19 +52,27 @@ impl Browser {
 
     /// Images that have such a digest, or a layer or config with one.
     pub async fn holders(&self, listing: &Listing, prefix: DigestPrefix) -> Result<Holders, Error> {
-        let scope = listing.scope();
+        let (scope, listing) = (listing.scope(), listing.clone());
         self.read(move |view| {
             let wanted = |name: &str| scope.contains(name);
             let (mut images, mut budget) = (Vec::new(), COMPARED_MAX);
             let names = view.repositories_with(&prefix, HOLDERS_MAX + 1, &wanted)?;
             for name in &names {
                 let id = repository(view, name)?.id;
+                let sees_former_images = listing.sees_former_images(name);
+                // Otherwise the digest of a base layer would reveal all overwritten images.
+                let is_visible = |manifest: &Digest| {
+                    Ok(sees_former_images
+                        || prefix.whole() == Some(*manifest)
+                        || view.is_reachable_by_tag(id, manifest)?)
+                };
                 for digest in view.digests_like(id, &prefix)? {
-                    for holder in holders_in(view, id, &digest, &mut budget)? {
+                    for holder in holders_in(view, id, &digest, &mut budget, is_visible)? {
                         if images.len() == HOLDERS_MAX {
                             return Ok(Holders { images, more: true });
                         }
-                        let (image, index) = (named(view, id, &holder)?, index_of(view, id, &holder)?);
+                        let (image, index) =
+                            (named(view, id, &holder)?, index_of(view, id, &holder, sees_former_images)?);
                         images.push(Holder { repository: name.to_string(), image, index });
                     }
                 }
@@ -96,21 +104,27 @@ fn tagged(names: &Names<'_>, text: &str, start: &str) -> Result<Holders, Error> 
     Ok(Holders { images, more: listed.len() > HOLDERS_MAX })
 }
 
-/// Manifests of a repository that have a digest or reference it as a blob. Each compared reference uses up some `budget`.
-fn holders_in(view: &View, id: RepositoryId, digest: &Digest, budget: &mut usize) -> Result<Vec<Digest>, Error> {
-    let mut found = Vec::from_iter(view.manifest(id, digest)?.map(|_| *digest));
+/// Visible manifests of a repository that have a digest or reference it as a blob. Each compared reference uses up some `budget`.
+fn holders_in(
+    view: &View,
+    id: RepositoryId,
+    digest: &Digest,
+    budget: &mut usize,
+    is_visible: impl Fn(&Digest) -> Result<bool, Error>,
+) -> Result<Vec<Digest>, Error> {
+    let mut found = Vec::from_iter((view.manifest(id, digest)?.is_some() && is_visible(digest)?).then_some(*digest));
     let (stored, mut last) = (digest.to_bytes(), None);
-    let mut left = view.references(id, digest)?.unwrap_or_default().min(HOLDERS_MAX as u64 + 1);
+    let mut left = view.references(id, digest)?.unwrap_or_default();
     loop {
         let page = view.manifests(id, last.as_ref(), 1_000)?;
         for manifest in &page {
-            if left == 0 || *budget == 0 {
+            if left == 0 || found.len() > HOLDERS_MAX || *budget == 0 {
                 return Ok(found);
             }
             let blobs = view.manifest(id, manifest)?.unwrap_or_default().blobs;
             *budget = budget.saturating_sub(5 + blobs.len());
             if blobs.iter().any(|blob| *blob == stored) {
-                found.push(*manifest);
+                found.extend(is_visible(manifest)?.then_some(*manifest));
                 left -= 1;
             }
         }

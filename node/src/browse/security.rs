@@ -5,7 +5,7 @@ use super::{
     reported::{ReportedImage, reported_images},
 };
 use crate::{
-    auth::{Grant, Scope},
+    auth::{Grant, Listing, Scope},
     clock,
     metadata::View,
     registry::Registry,
@@ -31,7 +31,7 @@ const LIMIT: Duration = Duration::from_secs(3);
 type RunningImages = BTreeMap<(RepositoryName, Digest), String>;
 
 impl Browser {
-    /// The caller must be allowed to pull everywhere in `scope`.
+    /// The caller must be allowed to see all images in `scope`.
     pub(crate) async fn security(&self, scope: Scope) -> Result<Security, Error> {
         let mut security = Security { counted: Time(clock::wall_ms()), ..Security::default() };
         let has_scanner = self.registry.metadata().view()?.cluster()?.scanning.is_some();
@@ -39,7 +39,8 @@ impl Browser {
             // The totals need only the worst finding of each image, which the state has. So the time for reading reports
             // is up at once; the walk over the images does not depend on it.
             let request = SearchFindings { limit: Some(1), ..Default::default() };
-            let Ranking { totals, mut coverage, .. } = self.rank_until(Instant::now(), scope.clone(), &request).await?;
+            let Ranking { totals, mut coverage, .. } =
+                self.rank_until(Instant::now(), scope.clone(), &Listing::of_operator(), &request).await?;
             coverage.pending = 0;
             coverage.is_limited_by_rights = false;
             security.findings = totals;

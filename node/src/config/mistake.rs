@@ -115,8 +115,7 @@ pub(super) fn masked(key: &str, value: &Value) -> Value {
         _ if secret(key) => Value::String("***".to_owned()),
         // A key that was pasted in place of the name of its file.
         Value::String(text) if text.contains("PRIVATE KEY") => Value::String("***".to_owned()),
-        // Receivers of events often take a token in the path or the query.
-        Value::String(text) if key.to_ascii_lowercase().starts_with("notifications.") && text.contains([':', '?']) => {
+        Value::String(text) if may_have_token_in_url(key) && text.contains([':', '?']) => {
             let url = without_user_info(text);
             let host = url.find("://").map_or(0, |scheme| scheme + 3);
             Value::String(url[host..].find(['/', '?']).map_or(url.clone(), |end| format!("{}/***", &url[..host + end])))
@@ -129,6 +128,11 @@ pub(super) fn masked(key: &str, value: &Value) -> Value {
         Value::String(text) => Value::String(without_user_info(text)),
         Value::Bool(_) | Value::Number(_) => value.clone(),
     }
+}
+
+/// Receivers of events and monitored services often take a token in the path or the query.
+fn may_have_token_in_url(key: &str) -> bool {
+    ["notifications.", "health.http"].iter().any(|section| key.to_ascii_lowercase().starts_with(section))
 }
 
 fn secret(key: &str) -> bool {

@@ -59,7 +59,7 @@ pub use sections::{
     storage::{ByteCount, Driver, Filesystem, Merging, S3, Storage},
     tls::{ClientCertificates, HttpTls, LetsEncrypt, ServerCertificate, TlsVersion},
     validation::Validation,
-    web::Web,
+    web::{Served, Web},
     workloads::{ClaimTemplate, KeySource, Slot, WorkloadSource, is_safe_url},
 };
 pub use shared::Fingerprints;
@@ -140,6 +140,12 @@ impl Config {
     /// True if there is any source of users.
     pub fn has_users(&self) -> bool {
         self.has_people() || self.token.is_some() || !self.workloads.is_empty()
+    }
+
+    /// True if users have no access until a policy gives it. Without `access.rules`, only a password file that is the sole source
+    /// of people gives full access, as in registry:2.
+    pub fn users_need_rules(&self) -> bool {
+        self.access.rules.is_none() && (self.local_users.enabled || self.ldap.is_some() || self.oidc.is_some())
     }
 
     /// True if anybody can sign in on the web page.

@@ -19,6 +19,9 @@ impl Config {
         let users = self.has_people().then(|| words(&users.iter().map(String::as_str).collect::<Vec<_>>()));
         let mut parts = match (&self.access.rules, users) {
             (Some(rules), users) => self.by_rules(rules, users, &rights),
+            (None, Some(_)) if self.users_need_rules() => {
+                vec!["users may do nothing until access.rules or a policy allows it".to_owned()]
+            }
             (None, Some(users)) => vec![format!("{users} may {all} in all repositories")],
             (None, None) if self.token.is_some() || !self.workloads.is_empty() => Vec::new(),
             (None, None) => vec![format!("everybody may {all} in all repositories, without a password")],

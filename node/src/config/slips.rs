@@ -35,6 +35,14 @@ impl Loader {
         search("", tree, &mut slips);
         for (path, door) in slips.iter().filter(|(path, _)| !self.has_mistake(path)) {
             let meant = |section: &str, effect: &str| self.warn_of_slip(path, section, effect);
+            let refuse = |section: &str, effect: &str| {
+                let problem = format!("this looks like `{section}`, but would be ignored, and {effect}");
+                self.mistake(
+                    path,
+                    problem,
+                    format!("correct the spelling and indentation of `{section}`, or remove this key"),
+                );
+            };
             match door {
                 // registry:2 does not have this section, so no file of it has to start.
                 Door::Access if !has_rules && !self.has_mistake("access.rules") => self.mistake(
@@ -54,9 +62,9 @@ impl Loader {
                 Door::Source(key) if self.get(&format!("auth.{key}")).is_none() => {
                     meant(&format!("auth.{key}"), if *key == "workloads" { "so its jobs cannot log in" } else { "so its users cannot log in" });
                 }
-                Door::Auth if !has_auth => meant("auth", "so clients need no password"),
-                Door::Tls if !has_tls => meant("http.tls", "so connections are not encrypted"),
-                Door::Tls if is_below("http.tls", path) => meant("http.tls.clientcas", "so it protects nothing"),
+                Door::Auth if !has_auth => refuse("auth", "clients would need no password"),
+                Door::Tls if !has_tls => refuse("http.tls", "connections would not be encrypted"),
+                Door::Tls if is_below("http.tls", path) => refuse("http.tls.clientcas", "it would protect nothing"),
                 Door::Auth | Door::Tls | Door::Source(_) => {}
             }
         }
@@ -152,7 +160,7 @@ fn door(outer: &str, name: &str, value: &Value) -> Option<Door> {
     let has_sources = |list: &Value| list.as_array().is_some_and(|items| items.iter().any(is_source));
     let is_workloads =
         has_sources(value) || is_source(value) && !is_below("auth", outer) || is_near(&["workloads"]) && is_section;
-    // Also one level down, because a misspelt `auth` alone is only worth a warning.
+    // Also one level down, below a misspelt `auth`.
     let has = |keys: &[&str]| {
         let mut sections = value.as_object().into_iter().flat_map(|map| map.values()).chain([value]);
         !is_below("auth", outer) && sections.any(|section| keys.iter().all(|key| field(section, key).is_some()))

@@ -2,6 +2,7 @@
 //! and `PATH` are.
 
 use super::demo::PASSWORD;
+use flotilla_client::words::shell_word;
 use std::{
     io,
     net::SocketAddr,
@@ -20,7 +21,9 @@ impl Hints {
     /// Expects `flotillactl` next to the `server` binary, where cargo and all packages put it.
     pub(super) fn new(registry: SocketAddr, server: &Path, data: &Path) -> io::Result<Self> {
         let binary = server.with_file_name("flotillactl");
-        let flotillactl = format!("{} --data {}", shell_word(&binary)?, shell_word(&path::absolute(data)?)?);
+        let data = path::absolute(data)?;
+        let flotillactl =
+            format!("{} --data {}", shell_word(&binary.to_string_lossy()), shell_word(&data.to_string_lossy()));
         Ok(Self { registry, flotillactl, is_flotillactl_built: binary.exists() })
     }
 
@@ -65,10 +68,6 @@ impl Hints {
         "\nflotillactl is missing. After `cargo run`, run `cargo build` with the same profile (such as --release). \
          After `cargo install`, also install the package flotilla-client."
     }
-}
-
-fn shell_word(path: &Path) -> io::Result<String> {
-    Ok(shlex::try_quote(&path.to_string_lossy()).map_err(io::Error::other)?.into_owned())
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use super::files::{Cluster, Node};
 use crate::web::sample_history;
 use anyhow::Context as _;
+use flotilla_client::words::shell_word;
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
     fs::{self, OpenOptions},
@@ -62,7 +63,8 @@ impl Nodes {
                 Some(Ok((index, status))) => {
                     let (node, pid) = (&self.nodes[index], self.pids[index]);
                     let how = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-                    let again = format!("restart it with `flotilla serve {}`", node.config.display());
+                    let again =
+                        format!("restart it with `flotilla serve {}`", shell_word(&node.config.to_string_lossy()));
                     return format!("{} (pid {pid}) ended: {how}; {again}", node.name());
                 }
                 Some(Err(_)) => {}

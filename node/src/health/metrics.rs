@@ -30,7 +30,6 @@ impl Kind {
             Self::Http => "http",
             Self::Tcp => "tcp",
             Self::Storage => "storage",
-            Self::Manual => "manual",
         }
     }
 }
@@ -40,7 +39,7 @@ impl Default for Metrics {
         let metrics = Self { failing: Family::default(), checks: Family::default() };
         for kind in Kind::ALL {
             metrics.failing(kind, 0);
-            for result in ["ok", "failed"].into_iter().filter(|_| kind != Kind::Manual) {
+            for result in ["ok", "failed"] {
                 drop(metrics.checks.get_or_create(&Ended { kind: kind.label(), result }));
             }
         }
@@ -55,7 +54,7 @@ impl Metrics {
         health.register(
             "failing",
             "Health checks that are currently failing. Every kind except `storage` takes the node out of service. \
-             Labels: `kind` (`file`, `http`, `tcp`, `storage`, `manual`)",
+             Labels: `kind` (`file`, `http`, `tcp`, `storage`)",
             metrics.failing.clone(),
         );
         health.register(

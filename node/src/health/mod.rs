@@ -31,9 +31,6 @@ use std::{
 use tracing::{info, warn};
 use watch::Watch;
 
-/// Name of the check that an operator sets by hand on the ops address.
-const MANUAL: &str = "manual_http_status";
-
 /// Kind of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -41,11 +38,10 @@ enum Kind {
     Http,
     Tcp,
     Storage,
-    Manual,
 }
 
 impl Kind {
-    const ALL: [Self; 5] = [Self::File, Self::Http, Self::Tcp, Self::Storage, Self::Manual];
+    const ALL: [Self; 4] = [Self::File, Self::Http, Self::Tcp, Self::Storage];
 
     /// True if requests are refused while such a check fails.
     fn takes_out(self) -> bool {
@@ -135,9 +131,10 @@ impl Health {
         Kind::ALL.into_iter().filter(fails).map(Kind::label).collect::<Vec<_>>().join(", ")
     }
 
-    /// Takes the node out of service by hand, or puts it back.
-    pub fn set_out(&self, out: bool) {
-        self.set(MANUAL, Kind::Manual, out.then(|| "an operator took this node out".to_owned()));
+    /// Makes a file check fail or pass.
+    #[cfg(test)]
+    pub(crate) fn set_out(&self, out: bool) {
+        self.set("maintenance", Kind::File, out.then(|| "the file exists".to_owned()));
     }
 
     /// Records that a check passes, or that it has failed often enough to count.

@@ -175,14 +175,3 @@ async fn a_look_that_hangs_counts_as_often_as_it_is_waited_for() {
     assert!(tokio::time::timeout(Duration::from_millis(1_600), hung).await.is_err());
     assert_eq!((failed, health.is_out(), began.elapsed()), (3, true, Duration::from_millis(1_600)));
 }
-
-#[test]
-fn an_operator_takes_the_node_out_and_back() {
-    let health = Health::default();
-    health.set_out(true);
-    health.set_out(true);
-    assert!(health.is_out() && health.failures().contains_key("manual_http_status"));
-    assert_eq!(health.kinds_out(), "manual");
-    health.set_out(false);
-    assert!(!health.is_out());
-}

@@ -9,16 +9,13 @@ use super::{
     v2::endpoint::Endpoint,
 };
 use crate::{
-    admission::{Admission, CONNECTION_BYTES, Class, FREE_BYTES_MAX, Pass, Refusal},
+    admission::{Admission, CONNECTION_BYTES, Class, FREE_BYTES_MAX, Pass, Refusal, network_of},
     auth::{Caller, Pull},
 };
 use flotilla_proto::oci::RepositoryName;
 use futures_util::StreamExt as _;
 use http::{Response, request::Parts};
-use std::{
-    net::{IpAddr, Ipv6Addr},
-    sync::Arc,
-};
+use std::{net::IpAddr, sync::Arc};
 
 /// Seconds after which a refused client should try again, unless its rate needs more.
 const RETRY_SECONDS: u64 = 5;
@@ -41,7 +38,8 @@ pub(super) fn pass(admission: &Arc<Admission>, head: &Parts, route: &Route) -> A
         }
         _ => Class::Pull,
     };
-    Pass::new(admission, class, head.extensions.get::<SentAhead>().map_or(0, |bytes| bytes.0.into()))
+    let sent_ahead = head.extensions.get::<SentAhead>().map_or(0, |bytes| bytes.0.into());
+    Pass::new(admission, class, sent_ahead, head.extensions.get::<Client>().map(|client| client.0))
 }
 
 /// Assigns the current request to the address of its client, where its account is not known.
@@ -77,11 +75,10 @@ impl Front {
     }
 }
 
-/// One machine usually has a whole network of IPv6.
 fn address(head: &Parts) -> String {
-    match head.extensions.get::<Client>().map(|client| client.0.to_canonical()) {
+    match head.extensions.get::<Client>().map(|client| network_of(client.0)) {
         Some(IpAddr::V4(address)) => address.to_string(),
-        Some(IpAddr::V6(address)) => format!("{}/64", Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),
+        Some(IpAddr::V6(network)) => format!("{network}/64"),
         None => "(unix socket)".to_owned(),
     }
 }

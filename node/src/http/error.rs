@@ -355,7 +355,7 @@ fn answer(error: &registry::Error) -> (StatusCode, ErrorCode) {
 
 fn path(error: &PathError) -> (StatusCode, ErrorCode) {
     match error {
-        PathError::NotFound => (StatusCode::NOT_FOUND, ErrorCode::Unsupported),
+        PathError::NotFound | PathError::BehindProxy(_) => (StatusCode::NOT_FOUND, ErrorCode::Unsupported),
         PathError::Upstream => (StatusCode::NOT_FOUND, ErrorCode::NameUnknown),
         PathError::Name(_) => (StatusCode::BAD_REQUEST, ErrorCode::NameInvalid),
         PathError::Reference(ReferenceError::Tag(_)) => (StatusCode::BAD_REQUEST, ErrorCode::TagInvalid),

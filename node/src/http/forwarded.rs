@@ -4,10 +4,13 @@
 //! if the peer is. If that element names another trusted proxy, the element before it is trusted as well, and so on. The first
 //! address that is not trusted is the client. The client may have forged everything to the left of it.
 
-use crate::stateless::protocol::STATELESS;
+use super::connection::client::Connection;
+use crate::{config::address, stateless::protocol::STATELESS};
 use http::{
-    HeaderMap, HeaderName,
-    header::{FORWARDED, VIA},
+    HeaderMap, HeaderName, Version,
+    header::{self, FORWARDED, VIA},
+    request::Parts,
+    uri::Authority,
 };
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
@@ -68,11 +71,20 @@ pub(super) fn by_proxy(headers: &HeaderMap) -> bool {
     [FOR, HOST, PROTO, FORWARDED, VIA, REAL_IP].iter().any(|name| headers.contains_key(name))
 }
 
-/// True if any header, trusted or not, says that the client used HTTPS.
-pub(super) fn speaks_of_https(headers: &HeaderMap) -> bool {
-    let is_https = |scheme| known_scheme(scheme) == Some("https");
-    let new = || from_the_right(headers, &FORWARDED).filter_map(|element| parameter(element, "proto")).any(is_https);
-    from_the_right(headers, &PROTO).any(is_https) || new()
+/// True if the request has any trace of a proxy. Without configuration, nginx adds no header, but speaks HTTP/1.0. Other proxies
+/// only show by a host without a port. Any port may be one that a container has published.
+pub(super) fn has_trace_of_proxy(head: &Parts) -> bool {
+    let host = head.uri.authority().map(Authority::as_str).or_else(|| head.headers.get(header::HOST)?.to_str().ok());
+    let connection = head.extensions.get::<Connection>().copied().unwrap_or_default();
+    let lacks_port = host.and_then(address::split).is_none() && ![80, 443].contains(&connection.port);
+    by_proxy(&head.headers) || head.version == Version::HTTP_10 || lacks_port
+}
+
+/// True if any header, trusted or not, says that the client used this scheme.
+pub(super) fn speaks_of(scheme: &str, headers: &HeaderMap) -> bool {
+    let is_meant = |said| known_scheme(said) == Some(scheme);
+    let new = || from_the_right(headers, &FORWARDED).filter_map(|element| parameter(element, "proto")).any(is_meant);
+    from_the_right(headers, &PROTO).any(is_meant) || new()
 }
 
 /// Information from `Forwarded` or from `X-Forwarded-*`.

@@ -61,10 +61,6 @@ impl Ops {
     /// Answers one request.
     pub async fn handle(self, request: Request<Incoming>) -> Response<Body> {
         let path = request.uri().path();
-        if *request.method() == Method::POST && matches!(path, "/debug/health/down" | "/debug/health/up") {
-            self.health.set_out(path == "/debug/health/down");
-            return text(StatusCode::OK, "done");
-        }
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             return text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD");
         }

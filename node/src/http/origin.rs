@@ -3,8 +3,8 @@
 //! stateless node reports.
 //!
 //! By default, `Location` is absolute if no header comes from a proxy, and either the node terminates TLS, or the
-//! client asks for the node's own port or any port of `localhost`. For the URL of the token service, even an untrusted
-//! proxy that reports `https` is believed.
+//! client asks for the node's own port or any port of `localhost`. The URL of the token service has `https`, unless something
+//! shows that the client uses plain HTTP.
 
 use super::{
     connection::client::Connection,
@@ -41,8 +41,8 @@ pub struct Origin<'a> {
     /// Port on which the request arrived.
     port: u16,
     headers: &'a HeaderMap,
-    /// True if no trusted proxy reports the client's scheme, but an untrusted header says `https`.
-    perhaps_https: bool,
+    /// False if a proxy that is not trusted, or leaves no trace, may have terminated TLS.
+    knows_scheme: bool,
 }
 
 impl From<&config::Http> for Origins {
@@ -108,7 +108,7 @@ impl Origins {
         if let Some(Host { scheme, authority, path }) = &self.host {
             let prefix = if path.is_empty() { prefix } else { path };
             let (absolute, port) = (self.absolute, connection.port);
-            return Origin { scheme, authority, prefix, absolute, port, headers, perhaps_https: false };
+            return Origin { scheme, authority, prefix, absolute, port, headers, knows_scheme: true };
         }
         let asked = || match uri.authority() {
             Some(authority) => Some(authority.as_str()),
@@ -124,7 +124,7 @@ impl Origins {
             absolute: if authority.is_some() { self.absolute } else { Some(false) },
             port: connection.port,
             headers,
-            perhaps_https: said.scheme.is_none() && forwarded::speaks_of_https(headers),
+            knows_scheme: said.scheme.is_some() || connection.secure,
         }
     }
 }
@@ -135,16 +135,19 @@ impl Origin<'_> {
         [self.scheme, "://", self.authority, self.prefix, path].concat()
     }
 
-    /// Scheme and host of the token service in a challenge. Clients send their passwords there. So an untrusted header is enough
-    /// for `https`: the proxy that terminates TLS may not be configured as trusted. A forged header affects only the response to
-    /// its sender.
+    /// Scheme and host of the token service in a challenge. Clients send their passwords there, so in doubt it is `https`. The header
+    /// of an untrusted proxy counts, too: a forged one affects only the response to its sender.
     pub fn realm_host(&self) -> String {
         format!("{}://{}", self.realm_scheme(), self.authority)
     }
 
     /// The scheme of [`Origin::realm_host`].
     pub(super) fn realm_scheme(&self) -> &str {
-        if self.perhaps_https { "https" } else { self.scheme }
+        if self.knows_scheme {
+            return self.scheme;
+        }
+        let is_plain = forwarded::speaks_of("http", self.headers) || self.names_own_port();
+        if is_plain && !forwarded::speaks_of("https", self.headers) { "http" } else { "https" }
     }
 
     /// The path with the prefix, without scheme and host.
@@ -163,11 +166,14 @@ impl Origin<'_> {
     }
 
     /// True if no proxy has left a trace. Without TLS, a silent proxy may have terminated it, and a URL would have the wrong scheme.
-    /// So the client must have asked for the port on which the request arrived, or for a port of its own machine: containers
-    /// publish theirs under other numbers.
     fn is_direct(&self) -> bool {
-        let is_own_port = address::split(self.authority).is_some_and(|(_, port)| port == self.port);
-        (self.scheme == "https" || is_own_port || address::is_loopback(self.authority))
-            && !forwarded::by_proxy(self.headers)
+        (self.scheme == "https" || self.names_own_port()) && !forwarded::by_proxy(self.headers)
+    }
+
+    /// True if the client has asked for the port on which the request arrived, or for a port of its own machine: containers publish
+    /// theirs under other numbers.
+    fn names_own_port(&self) -> bool {
+        address::split(self.authority).is_some_and(|(_, port)| port == self.port)
+            || address::is_loopback(self.authority)
     }
 }

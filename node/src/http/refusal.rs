@@ -111,6 +111,9 @@ impl RefusedRequest<'_> {
         };
 
         let name = flotilla_client::text::visible(name);
+        if self.front.access().lacks_rules() {
+            return format!("{name} may not {action}: an operator must first set access.rules, or apply a policy");
+        }
         let mut text = format!("{name} may not {action}: check the name, or ask its owners for permission");
         if self.can_see_own_rights() {
             text += &format!("; see your permissions at {}", self.origin.url(&format!("/ui/{}", own_access::PATH)));
@@ -124,7 +127,7 @@ impl RefusedRequest<'_> {
             Some(Caller::Bearer(_, account)) => Some(&**account),
             other => other,
         };
-        let has_page = self.front.setup().web.as_ref().is_some_and(|web| web.ui);
+        let has_page = self.front.setup().web.as_ref().is_some_and(|web| web.ui.is_enabled());
         has_page && matches!(account, Some(Caller::User(_) | Caller::Person(_)))
     }
 }

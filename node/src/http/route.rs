@@ -1,9 +1,11 @@
 //! The target of a request.
 
+use super::forwarded;
 use super::front::Front;
 use super::query::Query;
 use super::v2::endpoint::{Endpoint, PathError};
-use crate::auth::TOKEN_PATHS;
+use crate::auth::{Caller, TOKEN_PATHS};
+use crate::config::Served;
 use crate::proxy::{Image, Place};
 use crate::stateless::protocol::BlocksTarget;
 use flotilla_proto::oci::ReferenceError;
@@ -76,6 +78,9 @@ impl Route {
 pub(super) fn route(head: &Parts, front: &Front) -> Route {
     let path = head.uri.path();
     let found = resolve(path, head, front);
+    if let Some(key) = setting_needed_behind_proxy(&found, head, front) {
+        return Route::Nothing(PathError::BehindProxy(key));
+    }
     if !matches!(found, Route::Nothing(_)) {
         return found;
     }
@@ -83,6 +88,19 @@ pub(super) fn route(head: &Parts, front: &Front) -> Route {
     let candidates = [single.as_str(), single.trim_end_matches('/')];
     let right = candidates.into_iter().find(|path| !matches!(resolve(path, head, front), Route::Nothing(_)));
     right.map_or(found, |path| Route::Moved(front.setup().origins.inner(path).unwrap_or(path).to_owned()))
+}
+
+/// The setting that an operator must turn on before this route is served, because a proxy may be the only protection of the registry, and
+/// may guard only `/v2/`.
+fn setting_needed_behind_proxy(route: &Route, head: &Parts, front: &Front) -> Option<&'static str> {
+    let web = front.setup().web.as_ref()?;
+    let (served, key) = match route {
+        Route::Ui(_) => (web.ui, "ui.enabled"),
+        Route::Api(_) | Route::Search => (web.api, "api.enabled"),
+        _ => return None,
+    };
+    let is_unprotected = !front.access().has_users() && front.access().policy().admits(&Caller::Anonymous);
+    (served != Served::Always && is_unprotected && forwarded::has_trace_of_proxy(head)).then_some(key)
 }
 
 /// The path with each sequence of slashes replaced by one.

@@ -141,7 +141,7 @@ impl Cluster {
         audits: &[Audit],
     ) -> Self {
         let metadata = Arc::new(LocalStore::new());
-        let access = Arc::new(access.with_state(metadata.clone()));
+        let access = Arc::new(access.with_state(metadata.clone(), None));
         let created = wire::CreateStore { cluster_id: "c".into(), incarnation: "i".into(), token: "t".into() };
         metadata.apply(Command::CreateStore(created)).unwrap();
         let lifecycle = Lifecycle::new();

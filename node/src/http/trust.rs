@@ -33,7 +33,7 @@ impl Front {
             Outcome::Warns | Outcome::Passes => ("warned", "would block this image"),
         };
         self.metrics().objected(result);
-        let has_page = self.setup().web.as_ref().is_some_and(|web| web.ui);
+        let has_page = self.setup().web.as_ref().is_some_and(|web| web.ui.is_enabled());
         let page = has_page.then(|| format!("; see {}", origin.url(&format!("/ui/{name}@{digest}"))));
         let sentence = format!("{} {verb}: {}{}", ruling.source(), ruling.reason, page.unwrap_or_default());
         if refuses {

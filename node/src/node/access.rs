@@ -61,7 +61,8 @@ pub(super) fn open(
     lifecycle.spawn(lifecycle.draining().clone().run_until_cancelled_owned(workloads.watch()));
     let people = People::open(config)?;
     lifecycle.spawn(lifecycle.draining().clone().run_until_cancelled_owned(people.watch()));
-    Ok((Access::new(policy, passwords, tokens).with_workloads(workloads).with_people(people), refusals, password_file))
+    let access = Access::new(policy, passwords, tokens).with_workloads(workloads).with_people(people);
+    Ok((access.with_users_who_need_rules(config.users_need_rules()), refusals, password_file))
 }
 
 fn tokens(config: &TokenAuth, keys: External) -> Tokens {

@@ -60,10 +60,8 @@ impl Node {
         let admission = build_admission(&config, &raft, metrics);
         let secondary = SecondaryStore::new(&config, raft.clone(), opened.monitors.clone(), outage.clone(), metrics);
 
-        let mut access = access.with_state(outage.metadata());
-        if config.local_users.enabled {
-            access = access.with_local_users(super::access::parallel_checks());
-        }
+        let access =
+            access.with_state(outage.metadata(), config.local_users.enabled.then(super::access::parallel_checks));
 
         Ok(Self {
             secondary,

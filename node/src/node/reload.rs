@@ -7,8 +7,10 @@ use super::{
 use crate::{
     config::{Config, Reloadable, Reloaded},
     files::{self, Contents, Refusal},
+    metadata::MetadataStore as _,
     operator::Operators,
     problems::kinds,
+    proxy,
 };
 use flotilla_client::text::FILE_BYTES_MAX;
 use parking_lot::Mutex;
@@ -63,7 +65,11 @@ impl Node {
 
     async fn open_remotes(&self, config: Config) -> anyhow::Result<Remotes> {
         let (opener, earlier) = (self.opener.clone(), self.remotes());
-        spawn_blocking(move || opener.open(config, Some(&earlier))).await?
+        let open = move || {
+            proxy::check_reload(earlier.config.proxy.as_ref(), config.proxy.as_ref(), &opener.raft.view()?)?;
+            opener.open(config, Some(&earlier))
+        };
+        spawn_blocking(open).await?
     }
 }
 

@@ -4,7 +4,7 @@ use super::Node;
 use crate::{
     auth::Logins,
     browse::Browser,
-    config::Config,
+    config::{Config, Served},
     http,
     operator::{Desk, Operators},
 };
@@ -14,16 +14,17 @@ impl Node {
     pub(super) fn web(&self, cluster_id: &str, operators: Arc<Operators>) -> http::Web {
         let Config { web, token, .. } = &self.config;
         let is_external = !self.config.has_people() && token.is_some();
-        if web.ui && is_external {
+        let has_ui = web.ui.is_enabled();
+        if has_ui && is_external {
             tracing::info!(
                 "the web UI is disabled: users of auth.token cannot sign in, because only their token server knows them"
             );
         }
         http::Web {
-            ui: web.ui && !is_external,
+            ui: if is_external { Served::Never } else { web.ui },
             api: web.api,
             browser: Browser::new(self.registry.clone()),
-            logins: (web.ui && self.access.known_users().is_some())
+            logins: (has_ui && self.access.known_users().is_some())
                 .then(|| Logins::new(self.outage.metadata(), cluster_id)),
             observers: web.observers.clone(),
             desk: Desk::new(self.registry.clone()),

@@ -16,7 +16,7 @@ use flotilla_proto::{
         START_DELETE_MAX, WORK_MAX,
         changes::{Change, ModeOutcome},
     },
-    oci::{Digest, DigestPrefix, ImageName, Reference, RepositoryName},
+    oci::{Digest, DigestPrefix, ImageName, Reference, RepositoryName, Selector},
     wire::metadata as wire,
 };
 use std::{sync::Arc, time::Duration};
@@ -122,6 +122,21 @@ impl Desk {
         let Some(user) = &self.user else { return Ok(Grant::of_operator(name, self.request.clone())) };
         let grant = user.policy.grant(&user.caller, &name).map_err(|denied| Refused(denied.to_string()))?;
         Ok(grant.for_request(user.request.clone()))
+    }
+
+    pub(super) fn sees_former_images(&self, name: &RepositoryName) -> bool {
+        self.user().is_none_or(|user| user.policy.sees_former_images(&user.caller, name))
+    }
+
+    /// The digest of an image that must exist. A few digits can be guessed, so they only find images that the caller may find.
+    pub(super) async fn resolve(&self, image: &ImageName) -> anyhow::Result<Digest> {
+        let view = self.view().await?;
+        match &image.selector {
+            Selector::Digest(prefix) if prefix.whole().is_none() && !self.sees_former_images(&image.repository) => {
+                names::reachable_image(&view, image, prefix)
+            }
+            _ => names::image(&view, image),
+        }
     }
 
     /// Status of collection in this node's copy of the state.

@@ -4,15 +4,16 @@ use super::{Desk, desk::refusal, names};
 use crate::{
     auth::Scope,
     browse::{Browser, Selection},
-    registry::Registry,
+    registry::{Error, Registry},
     web::Answer,
 };
-use anyhow::Result;
+use anyhow::{Result, bail};
 use flotilla_proto::{
     admin::{
         Refused,
         ask::{FindAffected, Inspect, ListImages, ListRepositories, Wanted},
         findings::{Ranking, SearchFindings},
+        operations::Need,
         overview::Security,
         repositories::Chart,
     },
@@ -47,6 +48,9 @@ impl Catalog {
 
     pub(super) async fn images(&self, desk: &Desk, asked: ListImages) -> Result<Images> {
         let grant = desk.grant(&asked.repository).await?;
+        if asked.untagged && !desk.sees_former_images(grant.repository()) {
+            bail!(Error::Forbidden(format!("this needs {}", Need::FormerImages.describe(&asked.repository))));
+        }
         let selection = selection(asked.page, !asked.signatures)?;
         let list = match asked.untagged {
             true => self.browser.untagged(&grant, selection).await,
@@ -76,19 +80,21 @@ impl Catalog {
     pub(super) async fn inspect(&self, desk: &Desk, Inspect { image, platform }: Inspect) -> Result<Image> {
         let image: ImageName = names::parse(&image, "image")?;
         let platform = platform.map(|digest| names::parse(&digest, "digest")).transpose()?;
-        let digest = names::image(&desk.view().await?, &image)?;
+        let digest = desk.resolve(&image).await?;
         let reference = match image.selector {
             Selector::Tag(tag) => Reference::Tag(tag),
             Selector::Digest(_) => Reference::Digest(digest),
         };
         let everything = desk.listing().ok().and_then(|listing| listing.everything());
-        let found = self.browser.image(&desk.permit(image.repository)?, &reference, platform, everything).await;
+        let sees_former_images = desk.sees_former_images(&image.repository);
+        let grant = desk.permit(image.repository)?;
+        let found = self.browser.image(&grant, &reference, platform, everything, sees_former_images).await;
         Ok(shown_to(desk, found.map_err(refusal)?))
     }
 
     pub(super) async fn chart(&self, desk: &Desk, image: &str) -> Result<Chart> {
         let image: ImageName = names::parse(image, "image")?;
-        let digest = names::image(&desk.view().await?, &image)?;
+        let digest = desk.resolve(&image).await?;
         self.browser.chart(&desk.permit(image.repository)?, digest).await.map_err(refusal)
     }
 }

@@ -532,7 +532,8 @@ impl Operators {
     }
 
     fn proxy(&self) -> Result<Proxy, Refused> {
-        let absent = || Refused("the configuration of this node has no upstreams: set `proxy.remoteurl`".to_owned());
+        let absent =
+            || Refused("the configuration of this node has no upstreams: add one to `proxy.upstreams`".to_owned());
         self.proxy.read().clone().ok_or_else(absent)
     }
 }

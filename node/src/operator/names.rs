@@ -51,8 +51,22 @@ pub(super) fn image(view: &View, image: &ImageName) -> Result<Digest> {
         None if is_deleted => bail!(Refused(format!(
             "{image} is deleted; `flotillactl undelete {image}` restores it, and `flotillactl trash {name}` shows its digest"
         ))),
-        None => bail!(Refused(format!("there is no image {image}; `flotillactl tags {name}` shows the tags"))),
+        None => bail!(no_image(image)),
     }
+}
+
+/// Like [`image`] for the beginning of a digest. Neither the result nor a refusal depends on images that no tag leads to.
+pub(super) fn reachable_image(view: &View, image: &ImageName, prefix: &DigestPrefix) -> Result<Digest> {
+    let id = repository(view, &image.repository)?;
+    let mut reachable = Vec::new();
+    for digest in view.manifests_like(id, prefix)? {
+        reachable.extend(view.is_reachable_by_tag(id, &digest)?.then_some(digest));
+    }
+    Ok(only(prefix, reachable)?.ok_or_else(|| no_image(image))?)
+}
+
+fn no_image(image: &ImageName) -> Refused {
+    Refused(format!("there is no image {image}; `flotillactl tags {}` shows the tags", image.repository))
 }
 
 /// Like [`image`], but the digest may also be that of a blob or of a deleted image.

@@ -39,7 +39,7 @@ impl Desk {
     pub(super) async fn plan_tag(&self, PlanTag { from, to }: PlanTag) -> Result<ImageState> {
         let source: ImageName = names::parse(&from, "image")?;
         let target: ImageName = names::parse(&to, "image")?;
-        let digest = names::image(&self.view().await?, &source)?;
+        let digest = self.resolve(&source).await?;
         let source = self.permit(source.repository)?;
         self.registry()
             .trust()
@@ -48,7 +48,7 @@ impl Desk {
             .map_err(refusal)
     }
 
-    pub(super) async fn tag(&self, TagImage { from, to, replace }: TagImage) -> Result<Digest> {
+    pub(super) async fn tag(&self, TagImage { from, to, replace, allow_blocked }: TagImage) -> Result<Digest> {
         let source: ImageName = names::parse(&from, "image")?;
         let target: ImageName = names::parse(&to, "image")?;
         let tag = match target.selector {
@@ -56,7 +56,15 @@ impl Desk {
             _ => bail!(Refused("write the target with its tag, like prod/api:v1".to_owned())),
         };
         self.registry().check_local(&target.repository).map_err(refusal)?;
-        let digest = names::image(&self.view().await?, &source)?;
+        let digest = self.resolve(&source).await?;
+        // An immutable tag could be neither pulled nor corrected afterwards.
+        if !allow_blocked {
+            let plan = PlanTag { from: format!("{}@{digest}", source.repository), to: to.clone() };
+            if let Some(warning) = self.plan_tag(plan).await?.warning_for(&to) {
+                bail!(Refused(format!("{warning}; nothing was changed. To set the tag anyway, add `allow_blocked`")));
+            }
+        }
+
         let caller = self.user().map(|user| (user.policy.clone(), user.caller.clone()));
         let promotion =
             Promotion { from: self.permit(source.repository)?, to: self.permit(target.repository)?, caller };

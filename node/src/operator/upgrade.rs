@@ -19,7 +19,13 @@ use tracing::info;
 pub(super) async fn upgrade(raft: &RaftStore, dry_run: bool) -> anyhow::Result<Upgrade> {
     let nodes = nodes::members(raft).await?;
     let level = raft.view()?.cluster()?.feature_level;
-    let upgrade = plan(level, &nodes, &raft.answers().await);
+    let mut upgrade = plan(level, &nodes, &raft.answers().await);
+    if raft.upgrade_awaits_policy() {
+        let obstacle =
+            "users have full access only by a default that the upgrade ends: apply a policy, or set access.rules";
+        upgrade.obstacles.push(obstacle.to_owned());
+        upgrade.possible = level;
+    }
     let Upgrade { possible, ref obstacles, .. } = upgrade;
     if dry_run || possible == level && obstacles.is_empty() {
         return Ok(upgrade);

@@ -68,6 +68,9 @@ impl User {
                 Need::List => policy.listing(caller).is_some(),
                 Need::Manage => RobotAuthority::of(policy, caller, ask).is_some(),
                 Need::Pull => on_all(&|name| policy.grant::<Pull>(caller, name).is_ok())?,
+                Need::FormerImages => on_all(&|name| {
+                    policy.grant::<Pull>(caller, name).is_ok() && policy.sees_former_images(caller, name)
+                })?,
                 Need::Push => on_all(&|name| policy.grant::<Push>(caller, name).is_ok())?,
                 Need::Delete => on_all(&|name| policy.grant::<Delete>(caller, name).is_ok())?,
                 Need::PullAll => policy.listing(caller).is_some_and(|listing| match subject.trim_end_matches('/') {
@@ -112,7 +115,10 @@ impl Operators {
             let caller = user.caller.name().unwrap_or_default().into();
             Box::new(self.places_of_users.try_take(&caller, Class::List, 1).ok_or(Error::Busy)?)
         };
-        let subject = ask.needs().into_iter().find(|(need, _)| matches!(need, Need::Pull | Need::Push | Need::Delete));
+        let subject = ask
+            .needs()
+            .into_iter()
+            .find(|(need, _)| matches!(need, Need::Pull | Need::FormerImages | Need::Push | Need::Delete));
         let must_exist = subject
             .filter(|_| !matches!(ask, Ask::UndeleteRepository(_)))
             .and_then(|(_, text)| repositories(&text).pop());

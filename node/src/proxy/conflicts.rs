@@ -1,8 +1,10 @@
 //! Reports pushed repositories whose names the configuration gives to an upstream. They were pushed before the upstream was added,
-//! or through a node that lacks it.
+//! or through a node that lacks it. A reload that would cause this is refused.
 
-use super::Proxy;
+use super::{Proxy, names::Names};
 use crate::{
+    config,
+    metadata::View,
     problems::kinds,
     workers::{Report, Scope, Supervisor, Worker},
 };
@@ -31,6 +33,26 @@ impl Conflicts {
     }
 }
 
+/// Fails if a changed section `proxy` would make pushed repositories read-only. Blocks.
+pub(crate) fn check_reload(
+    present: Option<&config::Proxy>,
+    next: Option<&config::Proxy>,
+    view: &View,
+) -> anyhow::Result<()> {
+    let Some(next) = next.filter(|next| Some(*next) != present) else { return Ok(()) };
+    let present = present.map(Names::new);
+    let is_writable = |name: &str| present.as_ref().is_none_or(|names| names.canonical(name).is_none());
+
+    let hidden = Names::new(next).hidden(view, is_writable)?;
+    anyhow::ensure!(
+        hidden.is_empty(),
+        "proxy would give the names of pushed repositories to an upstream, and make them read-only ({}): use a named entry of \
+         proxy.upstreams whose name none of them begins with, or add them to proxy.local",
+        hidden.join(", ")
+    );
+    Ok(())
+}
+
 /// The problem of these repositories, if there are any.
 pub(super) fn problem(names: &[String]) -> Option<String> {
     (!names.is_empty()).then(|| {
@@ -47,7 +69,8 @@ impl Worker for Conflicts {
         let began = Instant::now();
         if began >= self.next {
             let proxy = self.proxy.clone();
-            let found = spawn_blocking(move || proxy.names().hidden(&proxy.0.parts.metadata.view()?)).await??;
+            let found =
+                spawn_blocking(move || proxy.names().hidden(&proxy.0.parts.metadata.view()?, |_| true)).await??;
             *self.found.lock() = found;
             self.next = began + began.elapsed() * PAUSE_FACTOR;
         }

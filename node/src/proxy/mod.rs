@@ -32,6 +32,7 @@ mod start;
 mod upstream;
 
 pub use blobs::{Arriving, Blob};
+pub(crate) use conflicts::check_reload;
 pub use error::Error;
 pub use eviction::Eviction;
 pub use limits::Limits;

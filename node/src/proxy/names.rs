@@ -247,8 +247,8 @@ impl Names {
         Ok(bytes)
     }
 
-    /// Some repositories with pushed images whose names the configuration gives to an upstream.
-    pub fn hidden(&self, view: &View) -> Result<Vec<String>, metadata::Error> {
+    /// Some of the wanted repositories with pushed images whose names the configuration gives to an upstream.
+    pub fn hidden(&self, view: &View, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<String>, metadata::Error> {
         let configured = Self { metadata: None, ..self.clone() };
         let (mut hidden, mut last) = (Vec::new(), None::<String>);
         loop {
@@ -256,7 +256,7 @@ impl Names {
             last = page.last().map(|repository| repository.name.clone());
             for repository in page.into_iter().filter(|repository| repository.manifests > 0 && !repository.cached) {
                 let place = repository.name.parse::<RepositoryName>().map(|name| configured.find(&name, None));
-                if matches!(place, Ok(Place::Upstream(_) | Place::Unknown)) {
+                if matches!(place, Ok(Place::Upstream(_) | Place::Unknown)) && is_wanted(&repository.name) {
                     hidden.push(repository.name);
                 }
             }
@@ -381,8 +381,11 @@ mod tests {
         store.apply(Command::CacheManifest(cached)).unwrap();
         let view = store.view().unwrap();
         let hub = "remoteurl: 'https://registry-1.docker.io'";
-        assert_eq!(names(&format!("{{{hub}, local: [team/**, ghcr.io/**]}}")).hidden(&view).unwrap(), ["library/mine"]);
+        assert_eq!(
+            names(&format!("{{{hub}, local: [team/**, ghcr.io/**]}}")).hidden(&view, |_| true).unwrap(),
+            ["library/mine"]
+        );
         let ghcr = "{upstreams: [{name: ghcr.io, remoteurl: 'https://ghcr.io'}]}";
-        assert_eq!(names(ghcr).hidden(&view).unwrap(), ["ghcr.io/org/app"]);
+        assert_eq!(names(ghcr).hidden(&view, |_| true).unwrap(), ["ghcr.io/org/app"]);
     }
 }

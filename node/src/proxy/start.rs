@@ -54,7 +54,7 @@ pub(crate) fn prepare(
 /// yet. Fails only if the state cannot be read.
 pub fn check(proxy: &Proxy) -> anyhow::Result<()> {
     let view = proxy.0.parts.metadata.view()?;
-    if let Some(problem) = conflicts::problem(&proxy.names().hidden(&view)?) {
+    if let Some(problem) = conflicts::problem(&proxy.names().hidden(&view, |_| true)?) {
         tracing::warn!("proxy: {problem}");
     }
     if view.cluster()?.feature_level < CACHE_LEVEL {

@@ -33,6 +33,8 @@ pub struct Options {
     pub state_cache_bytes_max: usize,
     /// True if a new cluster takes the highest feature level by itself. Simulations raise it later, during their faults.
     pub upgrade_new: bool,
+    /// True if the users of this node would lose their access by an upgrade, unless the cluster has a policy.
+    pub upgrade_needs_policy: bool,
     /// True if clients get the answer to a change only when the archive has it (`backup.sync`).
     pub await_archive: bool,
     /// Connections to other nodes.
@@ -56,6 +58,7 @@ impl Default for Options {
             checkpoint_every: Duration::from_secs(5),
             state_cache_bytes_max: state_machine::CACHE_BYTES_MAX,
             upgrade_new: true,
+            upgrade_needs_policy: false,
             await_archive: false,
             link: Link::default(),
             threads: Threads::default(),
@@ -67,7 +70,12 @@ impl Options {
     /// Options of a node with this configuration.
     pub fn of(config: &Config) -> Self {
         let await_archive = config.backup.is_some_and(|backup| backup.sync);
-        Self { tick: config.gc.tick(), await_archive, ..Self::default() }
+        Self {
+            tick: config.gc.tick(),
+            await_archive,
+            upgrade_needs_policy: config.users_need_rules(),
+            ..Self::default()
+        }
     }
 
     /// Time for which a node still names a leader that it no longer hears.

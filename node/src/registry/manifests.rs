@@ -1,6 +1,6 @@
 //! Reading, putting and deleting manifests. Their bytes are stored in the metadata, exactly as received.
 
-use super::{Deleted, Error, Registry, Served, guards::Effect, read::Read, uploads::new_id};
+use super::{Deleted, Error, Registry, Served, guards::Effect, nesting, read::Read, uploads::new_id};
 use crate::{
     auth::{Delete, Grant, Pull, Push},
     metadata::{self, View, query::RepositoryId},
@@ -208,6 +208,8 @@ impl Registry {
             return Err(Error::LayerUrl(url.clone()));
         }
 
+        self.check_nesting(name, digest, &manifest.children).await?;
+
         // Only a push by digest can tag a manifest that has a SHA-512, so its condition must be able to protect the tag.
         let conditioned = match tags.as_slice() {
             [tag] if own_tag.is_none() => Reference::Tag(tag.clone()),
@@ -255,6 +257,27 @@ impl Registry {
             }
         }
         Err(metadata::Error::Overloaded.into()) // the tag moved during every attempt
+    }
+
+    /// An index that is stored already can always be pushed again.
+    async fn check_nesting(
+        &self,
+        name: &RepositoryName,
+        index: Digest,
+        children: &[oci::Descriptor],
+    ) -> Result<(), Error> {
+        if children.is_empty() {
+            return Ok(());
+        }
+        let view = self.view().await?;
+        let Some(repository) = view.repository(name)? else { return Ok(()) };
+        let children = children.iter().map(|child| child.digest).collect();
+        if view.manifest(repository.id, &index)?.is_none()
+            && nesting::is_too_deep(&view, repository.id, index, children)?
+        {
+            return Err(oci::ManifestError::TooDeep.into());
+        }
+        Ok(())
     }
 
     /// Digests of the layers that the repository has.

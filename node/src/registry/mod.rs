@@ -26,6 +26,7 @@ mod hashing;
 mod manifests;
 mod merge;
 pub(crate) mod missed;
+mod nesting;
 pub(crate) mod past_pulls;
 mod pulls;
 pub(crate) mod pushes;

@@ -112,7 +112,7 @@ impl Settings {
             read_only: storage.read_only,
             upstreams,
             delete: storage.delete,
-            actors: config.web.ui || config.web.api,
+            actors: config.web.ui.is_enabled() || config.web.api.is_enabled(),
             redirect: storage.redirect,
             redirect_above: storage.redirect_above.0,
             redirect_networks: storage.redirect_networks.clone(),

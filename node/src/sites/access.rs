@@ -8,7 +8,10 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::{CONTENT_LEVEL, EXTENDED_PATTERNS_LEVEL, LOCAL_USERS_LEVEL, OWNERSHIP_LEVEL, WORK_MAX, changes::Change},
+    metadata::{
+        CONTENT_LEVEL, EXTENDED_PATTERNS_LEVEL, LOCAL_USERS_LEVEL, OWNERSHIP_LEVEL, SAFE_ACCESS_LEVEL, WORK_MAX,
+        changes::Change,
+    },
     wire::{metadata as wire, site},
 };
 use prost::Message as _;
@@ -61,6 +64,7 @@ fn essence(robot: &wire::Robot) -> wire::Robot {
     let mut robot = wire::Robot { used_day: 0, ..robot.clone() };
     for secret in robot.secret.iter_mut().chain(&mut robot.former) {
         secret.until_mono = None;
+        secret.until_wall = None;
     }
     robot
 }
@@ -153,6 +157,10 @@ impl Sites {
         }
         for policy in home.documents.iter_mut().flat_map(|named| &mut named.document).chain(&mut home.policy) {
             policy.retention_matches_digest_tags &= level >= CONTENT_LEVEL;
+            policy.applied_with_auth = policy.applied_with_auth.filter(|_| level >= SAFE_ACCESS_LEVEL);
+        }
+        for robot in home.robots.iter_mut().flat_map(|named| &mut named.robot).filter(|_| level < SAFE_ACCESS_LEVEL) {
+            robot.secret.iter_mut().chain(&mut robot.former).for_each(|secret| secret.until_wall = None);
         }
 
         let policy = home.policy.ok_or_else(|| Error::Conflict("the home has no policy".to_owned()))?;
@@ -249,7 +257,8 @@ impl Sites {
         };
         let changes: Vec<wire::UserChange> = differing.map(change).collect();
         for chunk in changes.chunks(WORK_MAX) {
-            if self.registry.change(wire::SetUsers { changes: chunk.to_vec() }).await?.count < chunk.len() as u64 {
+            let copy = wire::SetUsers { changes: chunk.to_vec(), skips_lookalikes: false };
+            if self.registry.change(copy).await?.count < chunk.len() as u64 {
                 return Err(Error::Conflict("somebody else has changed a local user at the same time".to_owned()));
             }
         }

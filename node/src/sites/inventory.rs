@@ -31,6 +31,7 @@ impl Sites {
         grant: Grant<Pull>,
         site: String,
         references: Vec<String>,
+        sees_former_images: bool,
     ) -> Result<Vec<site::Item>, Error> {
         if references.len() > WORK_MAX {
             return Err(MALFORMED);
@@ -57,19 +58,26 @@ impl Sites {
                 && references.is_empty()
             {
                 references.extend(view.tags(reader.id, None, usize::MAX)?.into_iter().map(Reference::Tag));
-                references.extend(view.manifests(reader.id, None, usize::MAX)?.into_iter().map(Reference::Digest));
+                for digest in view.manifests(reader.id, None, usize::MAX)? {
+                    if sees_former_images || view.is_reachable_by_tag(reader.id, &digest)? {
+                        references.push(Reference::Digest(digest));
+                    }
+                }
             }
             let item = |reference: &Reference| {
-                let content = match (&reader, reference) {
+                let mut content = match (&reader, reference) {
                     (Some(reader), Reference::Tag(tag)) => reader.tag(tag)?,
                     (Some(reader), Reference::Digest(digest)) => reader.manifest(digest)?,
                     (None, _) => None,
                 };
-                Ok(site::Item {
-                    reference: reference.to_string(),
-                    content,
-                    tombstone: view.tombstone(name, reference)?,
-                })
+                let mut tombstone = view.tombstone(name, reference)?;
+
+                // The history of a tag and the record of its removal have the digests of its former images.
+                if !sees_former_images && matches!(reference, Reference::Tag(_)) {
+                    content.iter_mut().for_each(|content| content.needs.clear());
+                    tombstone = None;
+                }
+                Ok(site::Item { reference: reference.to_string(), content, tombstone })
             };
             references.iter().map(item).collect()
         };

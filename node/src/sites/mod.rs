@@ -97,6 +97,12 @@ impl Visitor {
         self.grant::<K>(repository).is_ok()
     }
 
+    /// True if it may learn of the images that no tag leads to. A replica with the robot of an operator needs only `pull` for that.
+    fn sees_former_images(&self, repository: &str) -> bool {
+        let Self::Account { policy, caller, .. } = self else { return true };
+        caller.is_operators_robot() || repository.parse().is_ok_and(|name| policy.sees_former_images(caller, &name))
+    }
+
     fn name(&self) -> String {
         match self {
             Self::Rule(rule) => format!("replication:{rule}"),
@@ -215,8 +221,9 @@ impl Sites {
             Ask::GetInventory(asked) => {
                 let may_scan = visitor.may::<Scan>(&asked.repository);
                 let grant = visitor.grant(&asked.repository)?.replicating(replicated);
-                site::Inventory { items: self.inventory(grant, site, asked.references).await?, may_scan }
-                    .encode_to_vec()
+                let sees_former_images = visitor.sees_former_images(&asked.repository);
+                let items = self.inventory(grant, site, asked.references, sees_former_images).await?;
+                site::Inventory { items, may_scan }.encode_to_vec()
             }
             Ask::Remove(asked) => {
                 // The breaker does not count what the home has removed by itself, so only a paired rule may say that.

@@ -33,6 +33,18 @@ fn running(view: &View, site: &str) -> Result<BTreeMap<String, BTreeSet<String>>
     Ok(all)
 }
 
+/// The tags among these references, and the digests that a tag leads to.
+fn without_former_images(view: &View, name: &str, references: BTreeSet<String>) -> Result<BTreeSet<String>, Error> {
+    let Some(repository) = view.repository(&super::parse(name)?)? else { return Ok(BTreeSet::new()) };
+    let mut visible = BTreeSet::new();
+    for reference in references {
+        if reference.parse().map_or(Ok(true), |digest| view.is_reachable_by_tag(repository.id, &digest))? {
+            visible.insert(reference);
+        }
+    }
+    Ok(visible)
+}
+
 impl Sites {
     /// Time for which a recorded pull counts as use. Only one pull in each step is recorded.
     pub(super) fn use_ms(&self, view: &View, repository: &str) -> Result<u64, Error> {
@@ -105,11 +117,16 @@ impl Sites {
             let Some(last) = page.last() else { break };
             after = Some(last.name.clone());
             for repository in page.into_iter().filter(|repository| is_meant(&repository.name)) {
-                let runs = running.remove(&repository.name).unwrap_or_default();
-                let pulls = match asked.silence_ms {
+                let mut runs = running.remove(&repository.name).unwrap_or_default();
+                let mut pulls = match asked.silence_ms {
                     Some(silence_ms) => self.recent_pulls(view, &cluster, &repository, silence_ms)?,
                     None => BTreeSet::new(),
                 };
+                // An overwritten image is often still in use.
+                if !visitor.sees_former_images(&repository.name) {
+                    runs = without_former_images(view, &repository.name, runs)?;
+                    pulls = without_former_images(view, &repository.name, pulls)?;
+                }
                 let wire::Repository {
                     id,
                     name,

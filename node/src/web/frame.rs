@@ -36,6 +36,8 @@ pub struct Frame {
     pub settings_of: Option<String>,
     /// True if the reader can push to the repository of this page now.
     pub pushes: bool,
+    /// True if the reader may list the untagged and deleted images of the repository of this page.
+    pub sees_former_images: bool,
     /// True if `/api/v1` is on.
     pub has_api: bool,
     /// True if the reader can delete in the repository of this page now.

@@ -181,12 +181,11 @@ pub(super) fn repository(
     content: &Markup,
 ) -> Markup {
     let name = &repository.name;
-    let tabs = [
-        ("Tags", name.clone()),
-        ("Untagged", format!("-/untagged/{name}")),
-        ("Deleted", format!("-/deleted/{name}")),
-        ("About", format!("-/about/{name}")),
-    ];
+    let mut tabs = vec![("Tags", name.clone())];
+    if frame.sees_former_images {
+        tabs.extend([("Untagged", format!("-/untagged/{name}")), ("Deleted", format!("-/deleted/{name}"))]);
+    }
+    tabs.push(("About", format!("-/about/{name}")));
     let content = html! {
         div.head {
             div {

@@ -5,6 +5,7 @@ use super::{
     frame::command,
     words::{ago, duration, until},
 };
+use flotilla_client::words::shell_word;
 use flotilla_proto::admin::access::{Login, LoginKind, Logins};
 use maud::{Markup, html};
 use std::time::Duration;
@@ -66,16 +67,14 @@ fn row(frame: &Frame, login: &Login, is_own: bool) -> Markup {
 
 /// Shows the secret of a new login, for the only time.
 pub fn secret(frame: &Frame, name: &str, secret: &str, life: Duration) -> Markup {
-    // The secret alone says whose login it is. The name only has to be safe in a shell.
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "@._-".contains(letter);
-    let user =
-        name.split_once(':').map(|(_, user)| user).filter(|user| user.chars().all(is_plain) && !user.starts_with('-'));
-    let user = user.unwrap_or("user");
+    // The secret alone says whose login it is. A client would take a colon in the name for its end.
+    let user = name.split_once(':').map(|(_, user)| user).filter(|user| !user.contains(':') && !user.starts_with('-'));
+    let user = shell_word(user.unwrap_or("user"));
     let content = html! {
         div.card.question {
             h1 { "Your new login" }
             p.note.warn { "Copy and run this command now. It will not be shown again." }
-            (command(&format!("echo {secret} | docker login -u {user} --password-stdin {}", frame.host)))
+            (command(&format!("echo {secret} | docker login -u {user} --password-stdin {}", shell_word(&frame.host))))
             p.soft {
                 "podman, skopeo and flotillactl accept the same arguments. The login expires in " (duration(life.as_secs() * 1_000)) "."
             }

@@ -49,7 +49,7 @@ paths:
   /untagged/{name}:
     get:
       operationId: listUntagged
-      summary: List manifests that have no tag and belong to no other manifest
+      summary: List manifests that have no tag and belong to no other manifest (needs `push` or `delete`)
       parameters:
         - $ref: '#/components/parameters/name'
         - $ref: '#/components/parameters/cursor'
@@ -60,7 +60,7 @@ paths:
   /deleted/{name}:
     get:
       operationId: listDeleted
-      summary: List deleted tags and manifests that can be restored
+      summary: List deleted tags and manifests that can be restored (needs `push` or `delete`)
       parameters:
         - $ref: '#/components/parameters/name'
         - $ref: '#/components/parameters/cursor'
@@ -163,7 +163,7 @@ paths:
   /deletion/{name}:
     get:
       operationId: previewDelete
-      summary: Preview a deletion
+      summary: Preview a deletion (needs `push` or `delete`)
       parameters:
         - $ref: '#/components/parameters/name'
         - $ref: '#/components/parameters/reference'
@@ -464,7 +464,7 @@ components:
         pulled: {$ref: '#/components/schemas/Pulled'}
         runs: {$ref: '#/components/schemas/Runs'}
         kept: {oneOf: [{$ref: '#/components/schemas/Kept'}, {type: 'null'}], description: 'Null unless a policy rule matches the tag, or retention or garbage collection would delete the untagged image.'}
-        history: {type: array, items: {$ref: '#/components/schemas/Former'}, description: 'Up to 10 earlier targets of the tag, newest first.'}
+        history: {type: array, items: {$ref: '#/components/schemas/Former'}, description: 'Up to 10 earlier targets of the tag, newest first. Empty without the `push` or `delete` permission.'}
         former_images: {type: object, additionalProperties: {$ref: '#/components/schemas/FormerImage'}, description: 'The earlier targets that still exist, by digest.'}
         trust: {oneOf: [{$ref: '#/components/schemas/Trust'}, {type: 'null'}], description: 'Trust status of the selected platform; null if there is no trust rule and no scan.'}
         state: {$ref: '#/components/schemas/State'}

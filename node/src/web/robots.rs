@@ -5,6 +5,7 @@ use super::{
     frame::command,
     words::{ago, sentence, until},
 };
+use flotilla_client::words::shell_word;
 use flotilla_proto::admin::access::{CreateRobot, Credentials, LIFE, OVERLAP, Robot, Robots};
 use maud::{Markup, html};
 
@@ -216,7 +217,7 @@ pub(crate) fn secret_with_warnings(frame: &Frame, credentials: &Credentials, war
             p.note.warn { "Copy this secret now. It will not be shown again." }
             (command(secret))
             p { "Use it as the password for:" }
-            (command(&format!("docker login -u {} {}", robot.name, frame.host)))
+            (command(&format!("docker login -u {} {}", shell_word(&robot.name), shell_word(&frame.host))))
             @if let Some(end) = robot.expires { p.soft { "The secret expires in " (until(end)) "." } }
             @for warning in warnings { p.note.warn { (super::sentences::message(warning)) } }
             p { a href=(frame.path(PATH)) { "Back to robot accounts" } }

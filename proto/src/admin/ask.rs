@@ -117,8 +117,8 @@ asks! {
     Collect => Collected, changes, [Cluster];
     GetCollection => Collection, reads, [Audit];
     SetCollection => Collection, changes, [Admin];
-    Explain => Why, reads, [Login, Pull(repository | what)];
-    GetTrash => Deleted, reads, [Login, Pull(repository)];
+    Explain => Why, reads, [Login, FormerImages(repository | what)];
+    GetTrash => Deleted, reads, [Login, FormerImages(repository)];
     Undelete => Undeleted, changes, [Delete(repository)];
     DeleteRepository => (), changes, [Delete(name)];
     Verify => Verification, changes, [Cluster];

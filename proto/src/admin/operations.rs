@@ -41,6 +41,8 @@ pub enum Need {
     Pull,
     /// The right `pull` on all repositories below a path.
     PullAll,
+    /// The rights `pull` and either `push` or `delete` on a repository, because the response names images that no tag leads to.
+    FormerImages,
     /// The right `push` on a repository.
     Push,
     /// The right `delete` on a repository.
@@ -66,6 +68,7 @@ impl Need {
             Self::Pull => format!("the permission `pull` for {subject}"),
             Self::PullAll if subject.is_empty() => "the permission `pull` for all repositories".to_owned(),
             Self::PullAll => format!("the permission `pull` for all repositories in {subject}"),
+            Self::FormerImages => format!("the permission `push` or `delete` for {subject}"),
             Self::Push => format!("the permission `push` for {subject}"),
             Self::Delete => format!("the permission `delete` for {subject}"),
             Self::Own | Self::OwnNamespace => format!("the permission `own` for {subject}"),

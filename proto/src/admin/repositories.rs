@@ -17,6 +17,9 @@ pub struct TagImage {
     /// Move the tag if it points to another image.
     #[serde(default)]
     pub replace: bool,
+    /// Set the tag even if a trust rule would block its pulls.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_blocked: bool,
 }
 
 /// Asks for the state that an image would have under the trust rules of a repository, before a promotion or a rollback.

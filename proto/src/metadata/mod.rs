@@ -92,7 +92,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      Harbor's format; replication rules with `from` can follow deletions and copy untagged images",
     "a foreign layer that is pushed after its manifest belongs to the image; signatures in a repository of their own stay as long \
      as their image; changed retention rules also match images whose tag is named after a digest; replication rules remember \
-     the tags that they have copied to and from other kinds of registries",
+     the tags that they have copied to and from other kinds of registries; local, LDAP and OIDC users have no access without a \
+     rule; new secrets of robots also expire while the cluster is down",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -199,6 +200,12 @@ pub const EXACT_MIRRORS_LEVEL: u32 = 7;
 /// Feature level from which manifests reference their foreign layers, a subject in another repository keeps its referrers, and
 /// replication rules record the tags that they have synced.
 pub const CONTENT_LEVEL: u32 = 8;
+/// Feature level from which users of other sources than a password file need a rule, a policy records if users could log in,
+/// secrets also end by the wall clock, and apply compares the names of new users.
+pub const SAFE_ACCESS_LEVEL: u32 = 8;
+/// The levels of earlier releases, in which all users have full access without rules. A new cluster goes from level 1 straight to
+/// the newest one.
+pub const FULL_ACCESS_LEVELS: std::ops::Range<u32> = 2..SAFE_ACCESS_LEVEL;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.
 pub const SWITCH_MS: u64 = 60_000;
 /// Maximum number of namespaces with a document.

@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 pub const MANIFEST_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of descriptors in a manifest.
 pub const DESCRIPTORS_MAX: usize = 10_000;
+/// Maximum number of manifests in a chain in which each lists the next.
+pub const NESTING_MAX: usize = 16;
 /// Longest artifact type in bytes: media types have at most 255 characters (RFC 6838, section 4.2).
 const ARTIFACT_TYPE_BYTES_MAX: usize = 1_024;
 
@@ -52,6 +54,9 @@ pub enum ManifestError {
     /// More than [`DESCRIPTORS_MAX`].
     #[error("the manifest has more than 10,000 descriptors")]
     TooManyDescriptors,
+    /// More than [`NESTING_MAX`].
+    #[error("the index would be part of more than {NESTING_MAX} levels of manifests")]
+    TooDeep,
     /// Not valid JSON, or JSON with trailing data, too deep nesting, or too many values.
     #[error("the manifest is not valid JSON: {0}")]
     Json(#[source] serde_json::Error),

@@ -22,7 +22,7 @@ pub use digest::{Algorithm, Digest, DigestError};
 pub use error_code::ErrorCode;
 pub use hasher::Hasher;
 pub use image::{DigestPrefix, ImageError, ImageName, Selector};
-pub use manifest::{DESCRIPTORS_MAX, ForeignLayer, MANIFEST_BYTES_MAX, Manifest, ManifestError};
+pub use manifest::{DESCRIPTORS_MAX, ForeignLayer, MANIFEST_BYTES_MAX, Manifest, ManifestError, NESTING_MAX};
 pub use media_type::ManifestKind;
 pub use name::{NameError, RepositoryName};
 pub use reference::{Reference, ReferenceError};

@@ -334,6 +334,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         }),
         Command::PurgeCached(wire::PurgeCached { until_mono: 1 }),
         Command::SetUsers(wire::SetUsers {
+            skips_lookalikes: false,
             changes: vec![wire::UserChange {
                 name: "ann".to_owned(),
                 expected_hash: "old".to_owned(),

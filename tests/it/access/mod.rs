@@ -1,6 +1,7 @@
 //! The policy, robots, people and workloads on real nodes. `deploy::workloads` has those of Kubernetes.
 
 mod clients;
+mod defaults;
 mod issuers;
 mod nodes;
 pub mod people;

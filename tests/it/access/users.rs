@@ -6,6 +6,9 @@ use flotilla_tests::stateless::Stateless;
 use std::{fs, path::Path};
 
 pub const ENABLED: &str = "auth: {local: {enabled: true}}\n";
+/// Every user may do everything, and logs in with a token.
+pub const FULL_ACCESS: &str =
+    "access: {tokens: {enabled: true}, rules: [{repositories: '**', users: $authenticated, rights: [push, delete]}]}\n";
 
 /// Creates a user whose password works at once, and returns their header `Authorization`.
 pub async fn add_user(node: &Node, name: &str) -> String {
@@ -44,13 +47,13 @@ fn line(name: &str) -> String {
 
 fn with_file(file: &Path) -> String {
     let auth = json!({"local": {"enabled": true}, "htpasswd": {"path": file}});
-    format!("auth: {auth}\naccess: {{tokens: {{enabled: true}}}}\n")
+    format!("auth: {auth}\n{FULL_ACCESS}")
 }
 
 #[tokio::test]
 async fn a_user_chooses_a_password_at_any_node_pulls_without_a_quorum_and_is_removed_everywhere() {
     let audit = TempDir::new().unwrap();
-    let sections = format!("{ENABLED}access: {{tokens: {{enabled: true}}}}\n");
+    let sections = format!("{ENABLED}{FULL_ACCESS}");
     let mut cluster = Cluster::builder().sections(&sections).prepare().unwrap();
     for (number, node) in cluster.nodes.iter_mut().enumerate() {
         let path = audit.path().join(number.to_string()).display().to_string();
@@ -179,7 +182,7 @@ async fn backed_up_index(node: &Node) -> u64 {
 
 #[tokio::test]
 async fn a_restore_to_an_earlier_time_revives_no_user_and_no_password() {
-    let mut cluster = Cluster::builder().nodes(1).sections(ENABLED).start().await.unwrap();
+    let mut cluster = Cluster::builder().nodes(1).sections(&format!("{ENABLED}{FULL_ACCESS}")).start().await.unwrap();
     let node = &cluster.nodes[0];
     let old = add_user(node, "ann").await;
     let removed = add_user(node, "bob").await;
@@ -235,7 +238,7 @@ async fn status_names_the_node_whose_password_file_differs_or_is_empty() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn an_admin_can_lock_users_out_while_the_disk_is_full() {
-    let mut single = crate::storage::OnOneVolume::prepare(ENABLED);
+    let mut single = crate::storage::OnOneVolume::prepare(&format!("{ENABLED}{FULL_ACCESS}"));
     single.cluster.restart(0).await.unwrap();
     let nodes = &single.cluster.nodes;
     let node = &nodes[0];

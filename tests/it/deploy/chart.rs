@@ -257,3 +257,20 @@ async fn packaging_sets_the_image_and_the_runbook_links() {
     assert!(objects.contains(&format!("images.example/ops/flotilla:{VERSION}")), "{objects}");
     assert!(objects.contains("runbook_url: https://git.example/ops/flotilla/blob/main/docs/"), "{objects}");
 }
+
+#[tokio::test]
+#[ignore = "needs kubernetes"]
+async fn the_registry_is_closed_until_a_value_opens_it() {
+    let helm = tool("kubernetes").join("helm");
+    let dir = tempfile::tempdir().unwrap();
+    for exposed in ["ingress: {host: images.example}", "service: {type: LoadBalancer}", "service: {type: NodePort}"] {
+        let refusal = format!("{:#}", render(&helm, dir.path(), exposed).await.unwrap_err());
+        assert!(refusal.contains("set config.auth or policy, or allowAnonymous=true"), "{refusal}");
+        render(&helm, dir.path(), &format!("{exposed}\nallowAnonymous: true")).await.unwrap();
+    }
+
+    let objects = render(&helm, dir.path(), "{}").await.unwrap();
+    let config = objects.iter().find_map(|object| object["data"]["config.yml"].as_str()).unwrap();
+    let config = String::from_utf8(BASE64_STANDARD.decode(config).unwrap()).unwrap();
+    crate::access::people::anonymous::assert_closed(&config).await;
+}

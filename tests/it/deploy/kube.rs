@@ -38,7 +38,7 @@ impl Kube {
             ),
         ));
         let values = format!(
-            "image: {{repository: flotilla, tag: {VERSION}}}\nenv: {{AWS_EC2_METADATA_DISABLED: true}}\nresources: {{requests: {{cpu: 10m}}}}"
+            "image: {{repository: flotilla, tag: {VERSION}}}\nenv: {{AWS_EC2_METADATA_DISABLED: true}}\nresources: {{requests: {{cpu: 10m}}}}\nallowAnonymous: true"
         );
         fs::write(kube.dir.path().join("values.yml"), values).unwrap();
         kube

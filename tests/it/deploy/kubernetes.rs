@@ -386,12 +386,12 @@ async fn whole_trial_moves_to_three_pods_on_a_bucket_and_is_never_open() {
 #[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
 async fn whole_release_of_the_last_chart_is_upgraded_drilled_and_restored() {
     let kube = Kube::start().await;
-    kube.sh("git archive 3461b62 deploy | tar -x -C $WORK").await;
+    kube.sh("git archive 3461b62 deploy | tar -x -C $WORK; sed -i /allowAnonymous/d $WORK/values.yml").await;
     let release = Release::install_chart(kube, "$WORK/deploy/helm/flotilla", true).await;
     let kube = &release.kube;
     let certificates = kube.sh(CERTIFICATES).await;
     let work = async {
-        kube.sh(&format!("{UPGRADE} --set drill.schedule=@yearly")).await;
+        kube.sh(&format!("{UPGRADE} --set drill.schedule=@yearly,allowAnonymous=true")).await;
         release.is_healthy(3).await;
     };
     release.under_load(true, work).await;

@@ -213,7 +213,7 @@ async fn usual_tasks(book: &Book, place: &Place) {
     let push =
         format!("tar -c password | docker import - {REGISTRY}/pay/api:pr-$n; docker push {REGISTRY}/pay/api:pr-$n");
     place.sh(&format!("for n in 1 2 3; do {push}; done")).await.unwrap();
-    edit_policy(place, "last: 10, pushed: 14d, pulled: 30d", "last: 1");
+    edit_policy(place, "pushed: 14d, pulled: 30d", "last: 1");
     follow(place, book.block("retention")).await;
     wait_for("the tags in the trash", LIMIT, || async {
         let trash = place.sh("flotillactl trash pay/api").await.unwrap();

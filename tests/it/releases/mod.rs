@@ -153,6 +153,33 @@ async fn the_data_of_each_release_opens() {
     }
 }
 
+#[tokio::test]
+async fn users_without_rules_keep_their_access_until_a_policy_allows_the_upgrade() {
+    use crate::access::{apply, get, users::add_user};
+
+    let (mut cluster, _) = unpack(RELEASES[5], 3);
+    for node in &mut cluster.nodes {
+        let keys = ["REGISTRY_AUTH_LOCAL_ENABLED", "REGISTRY_CLUSTER_AUTOUPGRADE"];
+        node.environment.extend(keys.map(|key| (key.to_owned(), "true".to_owned())));
+    }
+    start_all(&mut cluster).await;
+    cluster.wait_equal_hash().await;
+    let node = &cluster.nodes[0];
+    let ann = add_user(node, "ann").await;
+
+    let refused = node.operate(&["cluster", "upgrade"], LIMIT).await.unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("apply a policy, or set access.rules"), "{refused:?}");
+    assert_eq!(answer(node, &["status"]).await["feature_level"], 7);
+    get(node, &ann, "/v2/team/app/manifests/v1").await.expect(200).unwrap();
+
+    apply(node, node.ask(&["policy", "get"]).await).await;
+    wait_for("the automatic upgrade", LIMIT, || async {
+        (answer(node, &["status"]).await["feature_level"] == FEATURE_LEVEL).then_some(())
+    })
+    .await;
+    get(node, &ann, "/v2/team/app/manifests/v1").await.expect(200).unwrap();
+}
+
 /// `raft::tests::replay` compares the history hashes of all golden logs. Here a whole node rebuilds its state from such a log.
 #[tokio::test]
 async fn a_node_without_its_state_replays_the_log_of_each_release() {

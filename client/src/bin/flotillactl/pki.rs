@@ -7,6 +7,7 @@ use crate::{
 };
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
+use flotilla_client::words::shell_word;
 use flotilla_client::{platform, text};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -105,7 +106,8 @@ pub(crate) fn create_authority(dir: &Path) -> anyhow::Result<()> {
 
 fn init(dir: &Path) -> anyhow::Result<()> {
     create_authority(dir)?;
-    let dir = dir.display();
+    let path = dir.to_string_lossy();
+    let dir = shell_word(&path);
     output::page(&format!(
         "created {dir}/ca.key and {dir}/ca.pem, valid for {CA_DAYS} days\n\
          keep ca.key secret: it gives full control over the cluster\n\
@@ -140,8 +142,9 @@ fn renew(dir: &Path) -> anyhow::Result<()> {
         "created the next CA; {dir}/ca.pem has both, and {about_old}\n\
          1. copy {dir}/ca.pem to all nodes and operators\n\
          2. renew all their certificates with flotillactl pki issue, and copy them\n\
-         3. run flotillactl pki init {dir} --retire, and copy {dir}/ca.pem again\n\
-         nodes read changed files within seconds, but with keys.conf a new key needs a restart"
+         3. run flotillactl pki init {} --retire, and copy {dir}/ca.pem again\n\
+         nodes read changed files within seconds, but with keys.conf a new key needs a restart",
+        shell_word(&dir.to_string())
     ))
 }
 
@@ -186,7 +189,8 @@ fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
     let ca_file = path("ca.pem");
     let use_it = match is_operator {
         true => {
-            format!("use it with: flotillactl status --address HOST:PORT --ca {ca_file} --cert {file} --key {key_file}")
+            let [ca, cert, key] = [&ca_file, &file, &key_file].map(|path| shell_word(path));
+            format!("use it with: flotillactl status --address HOST:PORT --ca {ca} --cert {cert} --key {key}")
         }
         false => format!(
             "copy {file}, {key_file} and {ca_file} to these paths on the node, and keep the key secret:\n\

@@ -27,37 +27,39 @@ pub(crate) struct Arguments {
     check: BlockCheck,
 }
 
-// The warning before a tag is set to an image that a trust rule blocks.
+// The confirmation before a tag is set to an image that a trust rule blocks.
 #[derive(Args)]
 pub(crate) struct BlockCheck {
-    /// Skip the confirmation prompt if a trust rule would block the image. Without a terminal, only a warning is
-    /// printed
+    /// Set the tag even if a trust rule would block the image. Without this flag, a terminal asks, and a script fails
     #[arg(long, short)]
     yes: bool,
 }
 
 impl BlockCheck {
-    pub(crate) async fn run(&self, connection: &admin::Node, from: &str, to: &str) -> anyhow::Result<()> {
+    /// Returns true if the image would be blocked, and the user has accepted that.
+    pub(crate) async fn run(&self, connection: &admin::Node, from: &str, to: &str) -> anyhow::Result<bool> {
         let state = match connection.ask(PlanTag { from: from.to_owned(), to: to.to_owned() }).await {
-            // An older node lacks this request. For any other refusal, the change itself has the better message.
-            Err(admin::Error::Refused { status: 400..=409 | 501, .. }) => return Ok(()),
+            // The change itself has the better message.
+            Err(admin::Error::Refused { status: 400..=409, .. }) => return Ok(false),
             state => state?,
         };
-        let Some(warning) = state.warning_for(to) else { return Ok(()) };
+        let Some(warning) = state.warning_for(to) else { return Ok(false) };
 
         output::complain(&format!("warning: {warning}"));
-        if !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
+        if !self.yes {
+            let can_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
+            ensure!(can_ask, "nothing was changed: to set the tag anyway, add --yes");
             ensure!(agrees("Set the tag anyway?")?, "nothing was changed");
         }
-        Ok(())
+        Ok(true)
     }
 }
 
 pub(crate) async fn run(node: &Node, Arguments { image, target, replace, check }: Arguments) -> anyhow::Result<()> {
     let to = exact(&target)?.to_string();
     let connection = node.open()?;
-    check.run(&connection, &image.to_string(), &to).await?;
-    let digest = connection.ask(TagImage { from: image.to_string(), to: to.clone(), replace }).await?;
+    let allow_blocked = check.run(&connection, &image.to_string(), &to).await?;
+    let digest = connection.ask(TagImage { from: image.to_string(), to: to.clone(), replace, allow_blocked }).await?;
     node.show(&serde_json::json!({ "image": to, "digest": digest }), |_| {
         output::line(&format!("{to} points to {}", output::short(&digest)))
     })

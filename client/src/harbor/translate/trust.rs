@@ -24,11 +24,14 @@ pub(super) struct Exception {
 }
 
 pub(super) fn rules(project: &Project, report: &mut Report) -> Vec<Rule> {
-    let is_on = |key: &str| project.switch(key) == Some(true);
-    if is_on("enable_content_trust_cosign") || is_on("enable_content_trust") {
-        report.note(&project.name, "Attention: unsigned images can be pulled until you add `keys` and `signedby` to the document. Harbor knows no key, because it accepts any signature");
+    let prevents_vulnerable = project.switch("prevent_vul") == Some(true);
+    if prevents_vulnerable || project.requires_signatures() {
+        report.warn(
+            &project.name,
+            "Harbor answers 412 to the copy of vulnerable or unsigned images; turn that setting off there after this run",
+        );
     }
-    if !is_on("prevent_vul") {
+    if !prevents_vulnerable {
         return Vec::new();
     }
 

@@ -126,10 +126,18 @@ imagePullSecrets: {{ uniq $secrets | toJson }}
 {{ include "flotilla.name" . }}-peers.{{ .Release.Namespace }}.svc
 {{- end }}
 
+{{/* Empty if no value says who may use the registry. */}}
+{{- define "flotilla.decidesAccess" -}}
+{{- $config := .Values.config }}
+{{- $byVariable := regexMatch "REGISTRY_(AUTH|ACCESS_RULES)" (keys (.Values.env | default dict) | join " ") }}
+{{- $byCertificate := (fromJson (include "flotilla.tls" .)).clientcas }}
+{{- if or .Values.allowAnonymous .Values.policy $config.auth (hasKey ($config.access | default dict) "rules") $byVariable $byCertificate }}true{{ end }}
+{{- end }}
+
 {{/* The server's configuration: the chart's defaults, then `config`, then what the chart needs. */}}
 {{- define "flotilla.config" -}}
 {{- $own := deepCopy .Values.config }}
-{{- $defaults := fromYaml "{version: 0.1, log: {formatter: json}, storage: {}, cluster: {}}" }}
+{{- $defaults := fromYaml "{version: 0.1, log: {formatter: json}, storage: {}, cluster: {}, ui: {enabled: true}, api: {enabled: true}}" }}
 {{- $fixed := fromYaml "{http: {addr: ':5000', debug: {addr: ':5001'}}, cluster: {datadir: /var/lib/flotilla, addr: '127.0.0.1:5100'}}" }}
 {{- if include "flotilla.isCluster" . }}
   {{- $_ := set $defaults "cluster" (dict "voters" "auto" "forgetafter" "2m") }}
@@ -143,6 +151,13 @@ imagePullSecrets: {{ uniq $secrets | toJson }}
 {{- /* Nobody gets in before the Job has applied the first policy. With only a token server, that server decides. */}}
 {{- $methods := kindIs "map" $own.auth | ternary $own.auth dict }}
 {{- if and .Values.policy (or (not $methods.token) $methods.htpasswd $methods.ldap $methods.oidc) }}
+  {{- $_ := set $defaults "access" (dict "rules" list) }}
+{{- end }}
+{{- /* A closed registry is of no use behind an Ingress, and an upgrade would lock out the clients of an open one. */}}
+{{- if not (include "flotilla.decidesAccess" .) }}
+  {{- if or .Values.ingress.host (ne .Values.service.type "ClusterIP") .Release.IsUpgrade }}
+    {{- fail "nothing says who may use this registry: set config.auth or policy, or allowAnonymous=true to let everybody push" }}
+  {{- end }}
   {{- $_ := set $defaults "access" (dict "rules" list) }}
 {{- end }}
 {{- /* Clients cannot follow a redirect to a name of this Kubernetes. The second store of a trial is about to be the first. */}}

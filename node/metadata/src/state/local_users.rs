@@ -7,6 +7,7 @@ use super::records::{put, scan};
 use super::recovery::change_cluster;
 use super::tables::{TablesError, TablesMut};
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
+use std::collections::BTreeSet;
 
 pub(crate) fn user_key(name: &str) -> Vec<u8> {
     key(Table::LocalUser, &[name.as_bytes()])
@@ -33,8 +34,18 @@ impl Machine<'_> {
         if command.changes.len() > WORK_MAX {
             return Ok(UNSUPPORTED);
         }
+        let is_checked = |change: &wire::UserChange| command.skips_lookalikes && change.expected_hash.is_empty();
+        let mut taken = BTreeSet::new();
+        if command.changes.iter().any(is_checked) {
+            let users = scan(&*self.tables, Table::LocalUser, &[], usize::MAX)?;
+            taken.extend(users.into_iter().map(|(record, _)| record.to_ascii_lowercase()));
+        }
+
         let mut count = 0;
         for change in &command.changes {
+            if is_checked(change) && !taken.insert(user_key(&change.name).to_ascii_lowercase()) {
+                continue;
+            }
             count += u64::from(self.change_user(change)?);
         }
         done(count)

@@ -17,6 +17,7 @@ use crate::{
     },
     metadata::{self, View, query::Account, state::accounts::has_present_password},
 };
+use flotilla_client::words::shell_word;
 use flotilla_proto::wire::metadata::{self as wire, Standing};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -233,7 +234,8 @@ impl Records {
             if view.is_name_taken(&person.key, &person.name, &person.password_stamp)? {
                 warn!(
                     "{} is refused, because its name belongs to another account: see flotillactl account show {}",
-                    person.key, person.name
+                    person.key,
+                    shell_word(&person.name)
                 );
                 self.note_namesake(person);
                 if own.is_none_or(|own| own.record.standing() != Standing::Good) {

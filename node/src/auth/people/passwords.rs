@@ -12,6 +12,7 @@ use super::{
     groups::Groups,
     ldap::{Connection, Error},
 };
+use crate::admission::{Class, Pass, Pool};
 use crate::auth::{
     NotVerified,
     delay::{Delays, MEMORY},
@@ -22,16 +23,15 @@ use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 use tokio::{
-    sync::Semaphore,
     task::JoinSet,
     time::{Instant, timeout},
 };
 use tracing::{debug, warn};
 
 /// Maximum number of passwords that are being verified, each on its own connection.
-const ATTEMPTS_MAX: usize = 64;
+const ATTEMPTS_MAX: u64 = 64;
 /// Maximum number of requests that wait for them. It is far lower than the default of `limits.requests`.
-const ASKING_MAX: usize = 256;
+const ASKING_MAX: u64 = 256;
 /// Maximum number of right passwords, of wrong ones, and of users with wrong ones that are remembered.
 const REMEMBERED_MAX: usize = 20_000;
 /// Longest password in bytes.
@@ -71,7 +71,9 @@ pub(super) struct Passwords {
     guesses: Cache<String, Arc<Mutex<(usize, Instant)>>>,
     /// Attempts go on without their clients, so that every wrong password is counted.
     attempts: Mutex<(HashMap<Key, Attempt>, JoinSet<Verified>)>,
-    asking: Semaphore,
+    /// The addresses of the clients share these two.
+    connections: Arc<Pool>,
+    asking: Arc<Pool>,
     delays: Delays,
 }
 
@@ -103,7 +105,8 @@ impl Passwords {
             wrong: Cache::new(REMEMBERED_MAX),
             guesses: Cache::new(REMEMBERED_MAX),
             attempts: Mutex::default(),
-            asking: Semaphore::new(ASKING_MAX),
+            connections: Pool::new(ATTEMPTS_MAX),
+            asking: Pool::new(ASKING_MAX),
             delays: Delays::default(),
         }
     }
@@ -155,7 +158,7 @@ impl Passwords {
     }
 
     async fn wait(self: &Arc<Self>, typed: Typed) -> Verified {
-        let _place = self.asking.try_acquire().map_err(|_| NotVerified::Busy)?;
+        let _place = self.asking.try_take(&Pass::current_sender(), Class::Pull, 1).ok_or(NotVerified::Busy)?;
         if typed.is_guess {
             self.delays.wait(&typed.user, typed.client).await?;
         }
@@ -166,13 +169,15 @@ impl Passwords {
     fn begin(self: &Arc<Self>, typed: Typed) -> Option<Attempt> {
         let (attempts, tasks) = &mut *self.attempts.lock();
         while tasks.try_join_next().is_some() {}
-        if attempts.len() >= ATTEMPTS_MAX || attempts.contains_key(&typed.key) {
-            return attempts.get(&typed.key).cloned();
+        if let Some(running) = attempts.get(&typed.key) {
+            return Some(running.clone());
         }
+        let connection = self.connections.try_take(&Pass::current_sender(), Class::Pull, 1)?;
         let (this, key) = (self.clone(), typed.key);
         let attempt = async move {
             let verified = this.attempt(&typed).await;
             this.attempts.lock().0.remove(&key);
+            drop(connection);
             verified
         };
         let attempt = attempt.boxed().shared();

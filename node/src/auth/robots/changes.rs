@@ -2,7 +2,8 @@
 
 use super::{
     ALLOWED_MAX, Allowed, DAY_MS, IMPORTED_ALLOWED_MAX, LIFE_MS_MAX, Manager, NAME_BYTES_MAX, PREFIX, Robot, Robots,
-    SECRET_PREFIX, end_of, has_ended, is_full_name, is_of_operator, problems::leaver, short_name, stamp, unknown,
+    SECRET_PREFIX, end_after, end_of, has_ended, is_full_name, is_of_operator, problems::leaver, short_name, stamp,
+    unknown,
 };
 use crate::{
     auth::{
@@ -159,7 +160,7 @@ impl Robots {
         let view = self.view_for_change(manager).await?;
         let seen = Seen::read(&view, manager)?;
         let name = seen.resolve_for_change(manager, &asked.name)?;
-        let mut record = self.retire_secret(seen.0[&name].clone(), &asked, view.mono()?)?;
+        let mut record = self.retire_secret(seen.0[&name].clone(), &asked, &view.cluster()?)?;
         let allowed = Allowed::of(&record);
         match (&manager.user, &record.team) {
             (None, _) => {}
@@ -196,7 +197,7 @@ impl Robots {
                 "the person who received this secret has lost their access: a member of the team must rotate it",
             );
         }
-        let record = self.retire_secret(record, &asked, view.mono()?)?;
+        let record = self.retire_secret(record, &asked, &view.cluster()?)?;
         self.give_secret(view, name, asked.name == name, record, secret.receiver.unwrap_or_default()).await
     }
 
@@ -234,15 +235,23 @@ impl Robots {
     }
 
     /// Makes the present secret the former one, and sets the life of the next.
-    fn retire_secret(&self, record: wire::Robot, asked: &RotateRobot, mono: u64) -> Result<wire::Robot, Error> {
+    fn retire_secret(
+        &self,
+        record: wire::Robot,
+        asked: &RotateRobot,
+        cluster: &wire::Cluster,
+    ) -> Result<wire::Robot, Error> {
         let overlap = asked.overlap.as_deref().unwrap_or(OVERLAP);
         let overlap = time::span(overlap).filter(|ms| *ms <= LIFE_MS_MAX);
         let overlap =
             overlap.ok_or_else(|| Error::Invalid("the overlap must be a time like 0, 1h or 7d".to_owned()))?;
-        let end = |secret: wire::RobotSecret| {
-            // Nodes whose time lags must refuse it, too.
-            let end = if overlap == 0 { 0 } else { mono + overlap };
-            wire::RobotSecret { until_mono: Some(secret.until_mono.map_or(end, |until| until.min(end))), ..secret }
+        let end = |mut secret: wire::RobotSecret| {
+            match overlap {
+                // Nodes whose time lags must refuse it, too.
+                0 => secret.until_mono = Some(0),
+                _ => end_after(&mut secret, overlap, cluster),
+            }
+            secret
         };
         let life_ms = self.choose_life(asked.life.as_deref(), record.life_ms)?;
         Ok(wire::Robot { former: record.secret.clone().map(end), life_ms, ..record })
@@ -256,20 +265,19 @@ impl Robots {
         mut record: wire::Robot,
         receiver: wire::Receiver,
     ) -> Result<Credentials, Error> {
-        let mono = view.mono()?;
+        let cluster = view.cluster()?;
         let by = receiver.name.clone();
         let receiver = view.has_accounts()?.then_some(receiver);
         drop(view);
         let secret = format!("{SECRET_PREFIX}{}", hex::encode(rand::random::<[u8; 32]>()));
-        let until_mono = (record.life_ms > 0).then_some(mono + record.life_ms);
-        let before = record.secret.replace(wire::RobotSecret {
-            hash: Bytes::copy_from_slice(&hash(&secret)),
-            until_mono,
-            receiver,
-            salt: String::new(),
-        });
+        let mut stored =
+            wire::RobotSecret { hash: Bytes::copy_from_slice(&hash(&secret)), receiver, ..Default::default() };
+        if record.life_ms > 0 {
+            end_after(&mut stored, record.life_ms, &cluster);
+        }
+        let before = record.secret.replace(stored);
         self.set(name, before, Some(record.clone()), &by).await?;
-        Ok(Credentials { robot: describe(name, shows_namespace, record, mono), secret })
+        Ok(Credentials { robot: describe(name, shows_namespace, record, cluster.mono), secret })
     }
 
     /// Replaces or deletes a robot whose present secret is `before`, without changing its list.

@@ -6,7 +6,7 @@
 use super::{
     Allowed, IMPORTED_ALLOWED_MAX, Manager, PREFIX, Robots,
     changes::{ensure_room, life_ms},
-    is_name,
+    end_after, is_name,
 };
 use crate::{
     auth::{Caller, NotVerified, records::Error},
@@ -57,6 +57,10 @@ impl Robots {
         if let Some(other) = view.robot_with_secret(&hash)?.filter(|other| *other != name) {
             return Err(Error::Conflict(format!("the robot {other} has the same hash: delete it first")));
         }
+        // The robot would take over the user's login name.
+        if view.local_user(&name)?.is_some() {
+            return Err(Error::Conflict(format!("{name} is the name of a local user")));
+        }
         let present = view.robot(&name)?;
         match &present {
             None => ensure_room(&view, &name)?,
@@ -66,19 +70,22 @@ impl Robots {
         if asked.dry_run {
             return Ok(true);
         }
-        let mono = view.mono()?;
+        let cluster = view.cluster()?;
         drop(view);
 
         let now = clock::wall_ms();
         let left_at_harbor = expires.map(|end| end.0.saturating_sub(now));
         let left = left_at_harbor.into_iter().chain(self.life_limit_ms()).min();
-        let secret = wire::RobotSecret {
+        let mut secret = wire::RobotSecret {
             hash: hash.into(),
             salt: salt.0,
-            until_mono: left.map(|left| mono.saturating_add(left)),
             // Nobody has seen the secret here, so it does not end with the admin who has imported it.
             receiver: Some(wire::Receiver::default()),
+            ..Default::default()
         };
+        if let Some(left) = left {
+            end_after(&mut secret, left, &cluster);
+        }
         let record = wire::Robot {
             allow: allowed.iter().map(ToString::to_string).collect(),
             secret: Some(secret),

@@ -1,6 +1,6 @@
 //! Secrets that need an operator: those in use that end soon, or that have lost their rights. `left_behind` has those of leavers.
 
-use super::{Allowed, DAY_MS, Manager, Robots, has_ended, receiver};
+use super::{Allowed, DAY_MS, Manager, Robots, receiver, time_left};
 use crate::{
     auth::{
         Access,
@@ -66,13 +66,12 @@ fn is_revoked(record: &wire::Robot) -> bool {
 }
 
 fn ending(name: &str, record: &wire::Robot, mono: u64) -> Option<String> {
-    let until = record.secret.as_ref()?.until_mono?;
-    let left = until.saturating_sub(mono);
+    let left = time_left(record.secret.as_ref()?, mono)?;
     if !is_in_use(record) || left > WARNING_MS_MAX.min(record.life_ms / 4) {
         return None;
     }
     Some(match left {
-        0 if until == 0 => {
+        0 if is_revoked(record) => {
             format!(
                 "the robot {name} was in use, and its secret was revoked because the user who received it lost access"
             )
@@ -169,7 +168,7 @@ impl Robots {
         let Some(present) = record.secret.as_ref().filter(|present| present.hash != used.hash) else { return };
         let is_settled =
             present.until_mono.is_none_or(|until| until.saturating_sub(record.life_ms) + HANDOVER_MS <= mono);
-        if is_settled && !has_ended(used, mono) && has_ended(used, mono + FORMER_WARNING_MS) {
+        if is_settled && time_left(used, mono).is_some_and(|left| (1..=FORMER_WARNING_MS).contains(&left)) {
             self.former_uses.lock().insert(name.to_owned(), Instant::now());
         }
     }

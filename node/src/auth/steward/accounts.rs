@@ -13,6 +13,7 @@ use crate::{
     clock,
     metadata::{self, View, query::Account},
 };
+use flotilla_client::words::shell_word;
 use flotilla_proto::{
     admin::accounts::{self, Accounts, BlockAccount, Details, LISTED_MAX, ReceivedSecret},
     browse::Time,
@@ -151,7 +152,7 @@ impl Steward<'_> {
         let Account { key, record } = self.find(name).await?;
         // That block is all that keeps an old line of a password file from working.
         if super::users::is_removed(&record) {
-            let next = format!("to use the name again, run `flotillactl account release {key}`");
+            let next = format!("to use the name again, run `flotillactl account release {}`", shell_word(&key));
             return Err(Error::Conflict(format!("the local user {key} was removed: {next}")).into());
         }
         self.records.change(wire::BlockAccount { account: key.clone(), block: None }).await?;

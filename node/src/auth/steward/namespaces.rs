@@ -77,7 +77,7 @@ impl Steward<'_> {
         settings.version = stored.version;
         settings.applied = (stored.version > 0).then_some(Time(stored.applied_wall));
         settings.document = whole_yaml(&written).map_err(|(problem, _)| metadata::Error::Unexpected(problem))?;
-        settings.text = if stored.version > 0 { stored.text } else { written };
+        settings.text = if stored.version > 0 { document.shown_text(stored.text) } else { written };
         settings.limits.public = owners.public;
         settings.limits.exceptions = owners.exceptions;
         settings.limits.webhooks = owners.webhooks;

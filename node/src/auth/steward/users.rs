@@ -1,19 +1,20 @@
 //! `flotillactl user`: adds, imports, lists and removes local users, and resets their passwords.
 //!
 //! A local user wins over every other source of the same login name, and gets all that the policy gives to that name. So a name
-//! that somebody else may have is refused ([`TakenNames`]).
+//! that somebody else may have is refused ([`TakenNames`]). Added and imported users pass the same check.
 
 use super::{Steward, StewardError};
 use crate::{
     auth::{
         harbor_hash::HarborHash,
-        htpasswd::{Entries, is_bcrypt, stamp_of},
+        htpasswd::{COST_MAX, Entries, is_bcrypt, stamp_of},
         local_users::{LocalUsers, hash_password},
         records::Error,
     },
     clock,
     metadata::{self, View},
 };
+use flotilla_client::words::shell_word;
 use flotilla_proto::{
     admin::{
         access::Password,
@@ -38,6 +39,8 @@ struct TakenNames {
     blocked: BTreeSet<String>,
     /// The accounts from LDAP and OpenID Connect, by their name in lower case and without its source.
     external: BTreeMap<String, String>,
+    /// The names of local users, of blocked ones and of those in the password file, by their lower case.
+    spellings: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl TakenNames {
@@ -60,6 +63,15 @@ impl TakenNames {
         Ok(taken)
     }
 
+    fn add_spelling(&mut self, name: &str) {
+        self.spellings.entry(name.to_lowercase()).or_default().insert(name.to_owned());
+    }
+
+    /// A taken name that differs from this one only in letter case.
+    fn lookalike(&self, name: &str) -> Option<&String> {
+        self.spellings.get(&name.to_lowercase())?.iter().find(|other| *other != name)
+    }
+
     fn ensure_room(&self, new_users: usize) -> Result<(), Error> {
         if self.local.len() + new_users > USERS_MAX {
             return Err(Error::Conflict(format!(
@@ -80,6 +92,14 @@ impl Steward<'_> {
         Ok(users)
     }
 
+    async fn taken_names(&self) -> Result<TakenNames, Error> {
+        let mut taken = self.records.scan(TakenNames::read).await?;
+        for name in self.access.users_of_file().await.union(&taken.blocked.clone()) {
+            taken.add_spelling(name);
+        }
+        Ok(taken)
+    }
+
     pub(crate) async fn list_users(&self) -> Result<Vec<User>, Error> {
         self.local_users().await?;
         let list = |view: &View| view.local_users()?.iter().map(|(name, user)| describe(view, name, user)).collect();
@@ -89,17 +109,11 @@ impl Steward<'_> {
     pub(crate) async fn add_user(&self, request: AddUser) -> Result<UserCredentials, Error> {
         let AddUser { name, password, permanent, force, .. } = request;
         let users = self.local_users().await?;
-        check_new_name(&name)?;
 
-        let taken = self.records.scan(TakenNames::read).await?;
+        let taken = self.taken_names().await?;
         taken.ensure_room(1)?;
         if taken.local.contains(&name) {
             return Err(Error::Conflict(format!("the local user {name} exists already")));
-        }
-        let known = self.access.users_of_file().await;
-        let is_lookalike = |other: &&String| **other != name && other.eq_ignore_ascii_case(&name);
-        if let Some(other) = known.iter().chain(&taken.blocked).find(is_lookalike) {
-            return Err(Error::Conflict(format!("the name {other} is taken, and differs only in letter case")));
         }
         self.ensure_name_is_free(users, &taken, &name, None, force).await?;
 
@@ -162,16 +176,22 @@ impl Steward<'_> {
         let Entries { hashes, ignored_lines } =
             Entries::parse(&request.htpasswd.0, |hash| is_bcrypt(hash) || is_from_harbor(hash));
         if hashes.is_empty() {
-            return Err(Error::Invalid("the file has no line of the form user:bcrypt-hash (htpasswd -B)".to_owned()));
+            return Err(Error::Invalid(format!(
+                "the file has no line of the form user:bcrypt-hash (htpasswd -B), with a cost of at most {COST_MAX}"
+            )));
         }
         if hashes.len() + ignored_lines.len() > USERS_MAX {
             return Err(Error::Invalid(format!("the file has more than {USERS_MAX} entries")));
         }
-        let taken = self.records.scan(TakenNames::read).await?;
+        let mut taken = self.taken_names().await?;
 
         // An ignored line is not quoted, because it may be a password in clear text.
         let mut result = ImportedUsers::default();
-        result.skipped.extend(ignored_lines.iter().map(|number| format!("line {number} has no bcrypt hash")));
+        result.skipped.extend(
+            ignored_lines
+                .iter()
+                .map(|number| format!("line {number} has no bcrypt hash with a cost of at most {COST_MAX}")),
+        );
         let mut changes = Vec::new();
         for (name, password_hash) in hashes {
             if taken.local.contains(&name) {
@@ -188,6 +208,7 @@ impl Steward<'_> {
             }
             match self.ensure_name_is_free(users, &taken, &name, Some(&password_hash), request.force).await {
                 Ok(()) => {
+                    taken.add_spelling(&name);
                     let user = wire::LocalUser { password_hash, created_wall: clock::wall_ms(), ..Default::default() };
                     changes.push(wire::UserChange { name, user: Some(user), ..wire::UserChange::default() });
                 }
@@ -197,7 +218,7 @@ impl Steward<'_> {
 
         taken.ensure_room(changes.iter().filter(|change| change.expected_hash.is_empty()).count())?;
         for chunk in changes.chunks(WORK_MAX).filter(|_| !request.dry_run) {
-            if self.records.change(wire::SetUsers { changes: chunk.to_vec() }).await? < chunk.len() as u64 {
+            if users.apply_all(chunk.to_vec()).await? < chunk.len() as u64 {
                 return Err(Error::Conflict(
                     "somebody else has just added or changed one of these users: import the file again".to_owned(),
                 ));
@@ -221,13 +242,17 @@ impl Steward<'_> {
         imported_hash: Option<&str>,
         force: bool,
     ) -> Result<(), Error> {
-        if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
-            return Err(Error::Invalid(format!("a name needs 1 to {NAME_BYTES_MAX} bytes, and no control characters")));
+        check_new_name(name)?;
+        if let Some(other) = taken.lookalike(name) {
+            return Err(Error::Conflict(format!(
+                "the name {other} is taken, and differs from {name} only in letter case"
+            )));
         }
         if taken.blocked.contains(name) {
             return Err(Error::Conflict(format!(
                 "{name} belongs to a removed or blocked account. Check which permissions the policy gives to this name, then free \
-                 it with `flotillactl account release {name}`"
+                 it with `flotillactl account release {}`",
+                shell_word(name)
             )));
         }
         if self.robots.imported_name(name).is_some() {
@@ -274,13 +299,17 @@ pub(super) fn is_removed(account: &wire::Person) -> bool {
     account.block.as_ref().is_some_and(|block| block.reason == REMOVED)
 }
 
-/// An imported name only has to be one that a password file allows.
 fn check_new_name(name: &str) -> Result<(), Error> {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "._-@+$".contains(letter);
-    if name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.chars().all(is_allowed) {
+    let begins_plainly = name.starts_with(|first: char| first.is_ascii_alphanumeric());
+    if begins_plainly && name.chars().all(is_allowed) && name.len() <= NAME_BYTES_MAX {
         return Ok(());
     }
-    Err(Error::Invalid("a name begins with a letter or a digit, and may also contain . _ - @ + and $".to_owned()))
+    let shown: String = name.chars().take(NAME_BYTES_MAX).flat_map(char::escape_default).collect();
+    Err(Error::Invalid(format!(
+        "\"{shown}\" is not valid: a name begins with a letter or a digit, may also contain . _ - @ + and $, and has at most \
+         {NAME_BYTES_MAX} ASCII characters"
+    )))
 }
 
 fn describe(view: &View, name: &str, record: &wire::LocalUser) -> Result<User, metadata::Error> {

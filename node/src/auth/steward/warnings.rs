@@ -167,7 +167,7 @@ impl Steward<'_> {
                 losses.extend(loss.map(|loss| Warning::RobotLosesRights { name: name.clone(), loss }));
                 excesses.extend(excess(view, &after, &name, &robot)?);
                 if let Some(limit) = after.secret_life_ms
-                    && robot.secret.iter().any(|secret| !robots::has_ended(secret, mono + limit))
+                    && robot.secret.iter().any(|secret| robots::time_left(secret, mono).is_none_or(|left| left > limit))
                 {
                     excesses
                         .push(format!("the secret of robot:{name} lasts longer than `maxlife`, until it is rotated"));

@@ -7,6 +7,10 @@ use serde_json::Value;
 const AHEAD_S: f64 = 60.0;
 /// Longest name of a caller or a group in bytes.
 const NAME_BYTES_MAX: usize = 512;
+/// The claim with which GitHub names the trigger of a run.
+const EVENT: &str = "event_name";
+/// Triggers whose runs have a branch of the repository as their `ref`, although a pull request from a fork has started them.
+const EVENTS_OF_OUTSIDERS: [&str; 2] = ["pull_request_target", "workflow_run"];
 
 /// The name and the groups of a token, or the reason why it is refused.
 pub(in crate::auth) fn read(
@@ -45,6 +49,11 @@ pub(in crate::auth) fn identify(source: &WorkloadSource, claims: &Value) -> Resu
             return Err(format!("its claim {claim} is {found:?}, not one of {allowed:?}"));
         }
     }
+    let is_restricted = source.claims.iter().any(|(claim, _)| claim == EVENT);
+    if let Some(event) = claims[EVENT].as_str().filter(|event| !is_restricted && EVENTS_OF_OUTSIDERS.contains(event)) {
+        return Err(format!("an outside contributor can start a {event} run: to accept it, list it in claims.{EVENT}"));
+    }
+
     let Some(name) = name(source, claims) else {
         return Err(format!("its claims make no name of the form {:?}", source.user.written));
     };
@@ -88,4 +97,25 @@ pub(in crate::auth) fn values(claims: &Value, path: &str) -> Vec<String> {
 pub(in crate::auth) fn find<'a>(claims: &'a Value, path: &str) -> Option<&'a Value> {
     let nested = |(at, _): (usize, &str)| find(claims.get(&path[..at])?, &path[at + 1..]);
     claims.get(path).or_else(|| path.rmatch_indices(['/', '.']).find_map(nested))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_run_that_an_outsider_can_start_needs_a_word_in_the_configuration() {
+        let is_accepted = |more_claims: &str, event: &str| {
+            let text = format!(
+                "storage: {{filesystem: {{rootdirectory: /x}}}}
+auth: {{workloads: [{{name: ci, issuer: 'https://ci.example', audience: r, claims: {{owner: acme{more_claims}}}}}]}}"
+            );
+            let config = crate::config::from_yaml(&text, []).unwrap().config;
+            identify(&config.workloads[0], &json!({"sub": "job", "owner": "acme", EVENT: event})).is_ok()
+        };
+        assert!(is_accepted("", "push"));
+        assert!(!is_accepted("", "pull_request_target") && !is_accepted("", "workflow_run"));
+        assert!(is_accepted(", event_name: [push, workflow_run]", "workflow_run"));
+    }
 }

@@ -25,6 +25,7 @@ use rustix::io::Errno;
 use std::{
     fs, io,
     ops::Range,
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     sync::{
         Arc, OnceLock,
@@ -51,6 +52,7 @@ struct Shared {
     held: AtomicUsize,
     /// True if this process has seen the marker. If it is missing later, the directory is not mounted.
     marked: AtomicBool,
+    has_reported_open_backup: AtomicBool,
     /// A directory on the volume of this node's metadata.
     metadata_directory: OnceLock<PathBuf>,
 }
@@ -86,6 +88,7 @@ impl Filesystem {
             pieces: super::pieces::Pieces::default(),
             held: AtomicUsize::new(0),
             marked: AtomicBool::new(false),
+            has_reported_open_backup: AtomicBool::new(false),
             metadata_directory: OnceLock::new(),
         })))
     }
@@ -136,6 +139,25 @@ impl Shared {
         }
 
         self.folders.create(folder)
+    }
+
+    /// Closes the folder of the metadata backup to other users of the machine, because it has the hashes of passwords. Its group
+    /// keeps its access, for nodes that share the directory.
+    fn protect_backup(&self) {
+        const OTHERS: u32 = 0o007;
+
+        let folder = self.root.join(Key::ARCHIVE);
+        let Ok(mode) = fs::metadata(&folder).map(|found| found.permissions().mode()) else { return };
+        // Some network file systems have fixed modes. The backup is needed there, too.
+        if mode & OTHERS != 0
+            && let Err(error) = fs::set_permissions(&folder, fs::Permissions::from_mode(mode & !OTHERS))
+            && !self.has_reported_open_backup.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                "every user of this machine can read {}, and its mode cannot be changed: {error}",
+                folder.display()
+            );
+        }
     }
 
     fn read_marker(&self) -> Result<Option<Bytes>, Error> {

@@ -318,6 +318,9 @@ impl Target {
                 created = create(&self.temporary);
             }
         }
+        if self.path.starts_with(self.shared.root.join(Key::ARCHIVE)) {
+            self.shared.protect_backup();
+        }
         Ok(self.file.insert(Arc::new(created?)).clone())
     }
 

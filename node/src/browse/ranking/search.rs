@@ -5,7 +5,7 @@ use super::{
     text::SearchText,
 };
 use crate::{
-    auth::Scope,
+    auth::{Listing, Scope},
     browse::{Filter, reported::reported_images},
     keeping::runs_in,
     metadata::{View, query::RepositoryId},
@@ -40,6 +40,8 @@ pub(super) enum ReportRead {
 pub(super) struct Search {
     registry: Registry,
     scope: Scope,
+    /// Decides about the images that no tag leads to.
+    listing: Listing,
     namespace: String,
     filter: Filter,
     text: SearchText,
@@ -64,7 +66,12 @@ fn listed(summary: &wire::Findings) -> impl Iterator<Item = Finding> {
 }
 
 impl Search {
-    pub(super) fn new(registry: Registry, scope: Scope, request: &SearchFindings) -> Result<Self, Error> {
+    pub(super) fn new(
+        registry: Registry,
+        scope: Scope,
+        listing: Listing,
+        request: &SearchFindings,
+    ) -> Result<Self, Error> {
         let namespace = request.namespace.trim().trim_end_matches('/').to_owned();
         let sees_all = if namespace.is_empty() {
             scope.contains_all("")
@@ -78,6 +85,7 @@ impl Search {
         Ok(Self {
             registry,
             scope,
+            listing,
             namespace,
             text: SearchText::parse(&request.text)?,
             filter: Filter::of_search(request),
@@ -115,7 +123,16 @@ impl Search {
         }
         self.has_running.clear();
         let mut by_report: HashMap<Digest, Vec<Image>> = HashMap::new();
+        let mut sees_former_images: HashMap<RepositoryId, bool> = HashMap::new();
         for (repository, repository_id, digest) in self.next_manifests(view)? {
+            let sees_all = *sees_former_images
+                .entry(repository_id)
+                .or_insert_with(|| self.listing.sees_former_images(&repository));
+            if !sees_all && !view.is_reachable_by_tag(repository_id, &digest)? {
+                self.coverage.is_limited_by_rights = true;
+                continue;
+            }
+
             let image = Image { repository, repository_id, digest, is_running: false };
             let Some(result) = view.stored_findings(repository_id, &digest)? else {
                 self.coverage.unscanned += u64::from(self.needs_scan(view, &image)?);

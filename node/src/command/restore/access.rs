@@ -11,6 +11,7 @@ use crate::{
     raft::offline::Restored,
 };
 use flotilla_client::progress::Done;
+use flotilla_client::words::shell_word;
 use flotilla_proto::{metadata::LOCAL_USERS_LEVEL, wire::metadata as wire};
 use std::collections::BTreeSet;
 
@@ -92,7 +93,8 @@ impl Later {
                 let leavers = Vec::from_iter(leavers).join(" and ");
                 warnings.push(format!(
                     "the secret of the robot {name} that {leavers} received stays ended, because they have left; \
-                     `flotillactl robot rotate {name}` gives a new one"
+                     `flotillactl robot rotate {}` gives a new one",
+                    shell_word(&name)
                 ));
             }
         }
@@ -112,7 +114,8 @@ impl Later {
                 account.block = Some(wire::AccountBlock { at_wall: clock::wall_ms(), reason });
                 warnings.push(format!(
                     "{name} is disabled, because the name has passed to another person after this moment: check its permissions in \
-                     the policy, then run `flotillactl user enable {name}`"
+                     the policy, then run `flotillactl user enable {}`",
+ shell_word(name)
                 ));
             }
         }

@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, time::Duration};
 /// Section `access`.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// `rules`; `None`: every user has full access, or every client if there are no users
+    /// `rules`; for `None`, see `Config::users_need_rules`
     pub rules: Option<Vec<AccessRule>>,
     /// `tokens.expiration`: lifetime of the tokens that this cluster issues; `None` if it issues none
     pub tokens: Option<Duration>,
@@ -120,8 +120,9 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     /// Access rules, as a list of `{repositories: [patterns], users: [names, $authenticated or $all], rights: [pull,
     /// push, delete]}`. In a pattern, `*` matches any characters except `/`, and `**` also matches `/`. The `push` and
     /// `delete` permissions include `pull`. Anything that no rule allows is denied, so an empty list denies everything.
-    /// If this key is not set, every user has full access. These rules are ignored once you apply a [policy](policy.md)
-    /// with `flotillactl policy apply`.
+    /// If this key is not set, every client has full access without `auth`, and so has every user with only
+    /// `auth.htpasswd`. With `auth.local`, `auth.ldap` or `auth.oidc`, users have no access until a rule grants it. These
+    /// rules are ignored once you apply a [policy](policy.md) with `flotillactl policy apply`.
     key(RULES);
     /// Enables the built-in token service: clients exchange their password for a short-lived token at `/v2/token`. It
     /// is required, and enabled by default, if there are users with passwords and `access.rules` also allows anonymous
@@ -189,7 +190,6 @@ impl Loader {
         let written = self.set(RULES).or_else(|| self.get(RULES).map(|_| &none))?;
         if *written == none {
             self.uses(RULES, none.clone(), Some(RULES));
-            self.warn(RULES, "has no rule, so everything is denied until a policy is applied; remove the key to give every user full access");
         }
         let Some(items) = written.as_array().filter(|items| items.len() <= RULES_MAX) else {
             self.mistake(RULES, format!("expected a list of at most {RULES_MAX} rules"), form);

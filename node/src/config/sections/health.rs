@@ -168,7 +168,7 @@ impl Loader {
         if disk_free > 99 {
             self.mistake("health.diskfree", "expected a number from 1 to 99", "write a percentage, like `15`");
         }
-        let checks = checks.into_iter().map(|(_, check)| check).collect();
+        let checks = checks.into_iter().map(|(path, check)| without_query(&path, check)).collect();
         Health { storage: enabled.then_some(storage), checks, disk_free: disk_free as u64 }
     }
 
@@ -177,6 +177,14 @@ impl Loader {
         let timeout = self.duration_at(&format!("{path}.timeout")).filter(|time| !time.is_zero()).unwrap_or(TIMEOUT);
         let threshold = self.number_at(&format!("{path}.threshold"), 1, u32::MAX);
         Pace { interval: paced(interval), timeout, threshold }
+    }
+}
+
+/// The log and the metrics port show the name of a check, and the query of its URL may have a token. Its key takes that place.
+fn without_query(key: &str, check: Check) -> Check {
+    match (&check.what, check.name.split_once('?')) {
+        (Checked::Http(_), Some((url, _))) => Check { name: format!("{url} ({key})"), ..check },
+        _ => check,
     }
 }
 

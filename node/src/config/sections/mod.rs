@@ -107,7 +107,7 @@ impl Config {
         let local_users = loader.local_users();
         let workloads = loader.workloads(token.is_some());
         let web = web::Web::read(loader);
-        let (ldap, oidc) = (loader.ldap(), loader.oidc(web.ui));
+        let (ldap, oidc) = (loader.ldap(), loader.oidc(web.ui.is_enabled()));
         let directory = ldap.iter().map(|ldap| ("auth.ldap", &ldap.name));
         let people: Vec<_> = directory.chain(oidc.iter().map(|oidc| ("auth.oidc", &oidc.source.name))).collect();
         loader.check_sources(&people, &workloads, token.is_some());

@@ -102,3 +102,11 @@ fn every_default_is_in_effect() {
     }
     assert!(compared > 40, "{compared} defaults");
 }
+
+#[test]
+fn the_token_in_the_url_of_a_health_check_is_masked() {
+    let text = "storage: {filesystem: {rootdirectory: /x}}\nhealth: {http: [{uri: 'https://a.example/up?token=hush'}]}";
+    let page = inspected(text, &[]);
+    assert!(page.to_string().contains("https://a.example/") && !page.to_string().contains("hush"), "{page}");
+    assert_eq!(page.loaded.config.health.checks[0].name, "https://a.example/up (health.http.0)");
+}

@@ -73,12 +73,12 @@ fn the_variable_of_podman_is_no_setting() {
 fn rules_without_a_rule_deny() {
     for text in ["rules:\n#   RULE\n", "rules: []\n", "rules: ~\n"] {
         let loaded = load(&format!("AUTH\naccess:\n  {text}")).unwrap();
-        assert_eq!((warnings(&loaded).len(), loaded.config.access.rules), (1, Some(Vec::new())), "{text}");
+        assert_eq!((warnings(&loaded).len(), loaded.config.access.rules), (0, Some(Vec::new())), "{text}");
     }
 }
 
 #[test]
-fn a_near_miss_of_auth_or_tls_gets_a_warning() {
+fn a_near_miss_of_auth_or_tls_stops_the_start() {
     const FILES: &str = "{certificate: a, key: b}";
     for (text, expected) in [
         ("Auth:\n  htpasswd: {path: users}\n".to_owned(), "no password"),
@@ -88,21 +88,30 @@ fn a_near_miss_of_auth_or_tls_gets_a_warning() {
         ("auth.htpasswd.path: users\n".to_owned(), "no password"),
         ("login: {token: {realm: r}}\n".to_owned(), "no password"),
         ("Auth: htpasswd\n".to_owned(), "no password"),
-        ("auth: {}\n".to_owned(), "no password"),
-        ("  tls: {certFile: a, keyFile: b}\n".to_owned(), "not encrypted"),
-        ("  tlscertificate: a\n".to_owned(), "not encrypted"),
-        ("  tls: {certificate: a, key: b, ca: c}\n".to_owned(), "protects nothing"),
-        ("  tls: {certificate: a, key: b, clientcas: []}\n".to_owned(), "no certificate"),
-        ("---\nAUTH\n".to_owned(), "first document"),
-        ("AUTH\naccess:\n#  rules:\n".to_owned(), "full access"),
-        (format!("  TLS: {FILES}\n"), "not encrypted"),
-        (format!("  tsl: {FILES}\n"), "not encrypted"),
-        (format!("tls: {FILES}\n"), "not encrypted"),
-        (format!("HTTP: {{tls: {FILES}}}\n"), "not encrypted"),
-        ("  tls:\n  certificate: a\n  key: b\n".to_owned(), "not encrypted"),
-        ("  tls: {certificate: a, key: b, clientCAs: [c]}\n".to_owned(), "protects nothing"),
+        ("  tls: {certFile: a, keyFile: b}\n".to_owned(), "not be encrypted"),
+        ("  tlscertificate: a\n".to_owned(), "not be encrypted"),
+        ("  tls: {certificate: a, key: b, ca: c}\n".to_owned(), "protect nothing"),
+        (format!("  TLS: {FILES}\n"), "not be encrypted"),
+        (format!("  tsl: {FILES}\n"), "not be encrypted"),
+        (format!("tls: {FILES}\n"), "not be encrypted"),
+        (format!("HTTP: {{tls: {FILES}}}\n"), "not be encrypted"),
+        ("  tls:\n  certificate: a\n  key: b\n".to_owned(), "not be encrypted"),
+        ("  tls: {certificate: a, key: b, clientCAs: [c]}\n".to_owned(), "protect nothing"),
     ] {
-        let warnings = warnings(&load(&text).unwrap());
+        let mistakes = load(&text).err().unwrap_or_else(|| panic!("{text}")).to_string();
+        assert!(mistakes.contains(expected), "{text}: {mistakes}");
+    }
+}
+
+#[test]
+fn a_section_that_protects_nothing_gets_a_warning() {
+    for (text, expected) in [
+        ("auth: {}\n", "no password"),
+        ("  tls: {certificate: a, key: b, clientcas: []}\n", "no certificate"),
+        ("---\nAUTH\n", "first document"),
+        ("AUTH\naccess:\n#  rules:\n", "full access"),
+    ] {
+        let warnings = warnings(&load(text).unwrap());
         assert!(warnings.iter().any(|warning| warning.contains(expected)), "{text}: {warnings:?}");
     }
 }

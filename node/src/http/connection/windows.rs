@@ -60,7 +60,7 @@ mod tests {
         let _idle = [(); 100].map(|()| Window::choose(&admission, Duration::from_secs(1)));
         assert_eq!(mib(&admission, 100), 8);
 
-        let transfers = Pass::new(&admission, Class::Push, 0).try_take_spare(250 << 20).unwrap();
+        let transfers = Pass::new(&admission, Class::Push, 0, None).try_take_spare(250 << 20).unwrap();
         assert_eq!(mib(&admission, 100), 1);
         drop(transfers);
         assert_eq!(mib(&admission, 100), 8);

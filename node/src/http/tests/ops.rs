@@ -57,13 +57,13 @@ async fn a_failing_check_answers_everything_but_probes_by_503() {
         assert_eq!((refused.code().as_str(), refused.field("retry-after")), ("UNAVAILABLE", "5"), "{path}");
         assert_eq!(refused.field("connection"), "close", "{path}");
         let body = String::from_utf8_lossy(&refused.body);
-        assert!(body.contains("health check failed: manual; see /debug/health"), "{path}: {body}");
+        assert!(body.contains("health check failed: file; see /debug/health"), "{path}: {body}");
     }
     let body = vec![7; 100_000];
     assert_eq!(cluster.send(Method::POST, "/v2/a/blobs/uploads/", &[], body).await.expect(503).code(), "UNAVAILABLE");
     cluster.get("/livez").await.expect(200);
     let unready = cluster.get("/readyz").await.expect(503);
-    assert_eq!(&unready.body[..], b"health check failed: manual; see /debug/health on the metrics port\n");
+    assert_eq!(&unready.body[..], b"health check failed: file; see /debug/health on the metrics port\n");
     // The other node is healthy.
     cluster.send_to(1, Method::GET, &by_digest, &[], "").await.expect(200);
 
@@ -202,20 +202,18 @@ async fn the_health_page_lists_what_fails() {
     let (cluster, health) = ops(None).await;
     let (status, kind, body) = page(&cluster, Method::GET, "/debug/health", "").await;
     assert_eq!((status, kind.as_str(), body.as_str()), (200, "application/json", "{}"));
-    assert_eq!(page(&cluster, Method::POST, "/debug/health/down", "").await.0, 200);
-    assert!(health.is_out());
+    assert_eq!(page(&cluster, Method::POST, "/debug/health/down", "").await.0, 405);
+    assert!(!health.is_out(), "the metrics port has no authentication");
+    health.set_out(true);
     let (status, _, body) = page(&cluster, Method::GET, "/debug/health", "").await;
     let body: serde_json::Value = serde_json::from_str(&body).unwrap();
-    assert_eq!((status, &body["manual_http_status"]), (503, &"an operator took this node out".into()));
+    assert_eq!((status, &body["maintenance"]), (503, &"the file exists".into()));
     assert_eq!(page(&cluster, Method::GET, "/readyz", "").await.0, 503);
     assert_eq!(page(&cluster, Method::GET, "/livez", "").await.0, 200);
     cluster.readiness.send(Readiness::Unready("stopping".into())).unwrap();
     assert!(page(&cluster, Method::GET, "/debug/health", "").await.2.contains(r#""node":"stopping""#));
     cluster.readiness.send(Readiness::Ready).unwrap();
-    // A GET does not change the state.
-    assert_ne!(page(&cluster, Method::GET, "/debug/health/up", "").await.0, 200);
-    assert!(health.is_out());
-    assert_eq!(page(&cluster, Method::POST, "/debug/health/up", "").await.0, 200);
+    health.set_out(false);
     assert_eq!(page(&cluster, Method::GET, "/debug/health", "").await.0, 200);
 }
 

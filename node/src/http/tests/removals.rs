@@ -124,3 +124,32 @@ async fn of_a_person_who_may_scan_only_the_requests_of_trivy_are_ignored() {
         );
     }
 }
+
+#[tokio::test]
+async fn an_image_that_expired_just_before_a_pause_returns_with_its_signatures() {
+    let stage = stage("").await;
+    let cluster = &stage.cluster;
+    let (image, body) = cluster.push_image("app", "v1", b"layer").await;
+    let signature = format!("{}.sig", image.to_string().replace(':', "-"));
+    cluster.push_image("app", &signature, b"signature").await;
+    let config = json!({"mediaType": "application/x.sbom", "digest": cluster.push_blob("app", b"{}").await.to_string(), "size": 2});
+    let subject = json!({"mediaType": MANIFEST, "digest": image.to_string(), "size": body.len()});
+    let sbom = json!({"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [], "subject": subject})
+        .to_string();
+    let sbom_path = format!("/v2/app/manifests/{}", digest_of(sbom.as_bytes()));
+    cluster.put(&sbom_path, &[], sbom).await.expect(201);
+    cluster.remove(&format!("/v2/app/manifests/{image}")).await.expect(202);
+
+    // The pause begins after the review of the attachments, and before the trash is emptied.
+    for _ in 0..2 {
+        cluster.metadata.advance(Duration::from_secs(30 * 86_400)).unwrap();
+        cluster.metadata.apply(Command::SweepManifests(wire::SweepManifests { limit: 100, untagged: false })).unwrap();
+    }
+    let pause = wire::SetGcMode { mode: wire::GcMode::Paused.into(), reason: String::new() };
+    cluster.metadata.apply(Command::SetGcMode(pause)).unwrap();
+    cluster.get(&sbom_path).await.expect(404);
+
+    crate::operator::Desk::new(cluster.registries[0].clone()).undelete("app", &image.to_string()).await.unwrap();
+    cluster.get(&format!("/v2/app/manifests/{signature}")).await.expect(200);
+    cluster.get(&sbom_path).await.expect(200);
+}

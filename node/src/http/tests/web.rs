@@ -4,15 +4,15 @@ use super::{
     access::{access, seed},
     *,
 };
-use crate::{auth::Logins, browse::Browser, http::Web, operator::Desk, web::assets};
+use crate::{auth::Logins, browse::Browser, config::Served, http::Web, operator::Desk, web::assets};
 use std::time::Duration;
 
 pub(super) const OURS: (&str, &str) = ("sec-fetch-site", "same-origin");
 
 pub(super) fn parts(registry: &Registry, metadata: &Arc<LocalStore>) -> Web {
     Web {
-        ui: true,
-        api: true,
+        ui: Served::UnlessItBypassesProxy,
+        api: Served::UnlessItBypassesProxy,
         browser: Browser::new(registry.clone()),
         logins: Some(Logins::new(metadata.clone(), "c")),
         observers: Vec::new(),

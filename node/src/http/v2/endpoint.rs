@@ -31,6 +31,12 @@ pub enum PathError {
     /// The specification has no such endpoint.
     #[error("no such endpoint")]
     NotFound,
+    /// The path is outside `/v2/`, and this key of the configuration must allow it.
+    #[error(
+        "this registry has no `auth`, and the request came through a proxy that may protect only /v2/: if the proxy protects \
+         all paths, or the registry is meant to be open, set `{0}: true` in the configuration"
+    )]
+    BehindProxy(&'static str),
     /// The repository name is invalid.
     #[error(transparent)]
     Name(#[from] NameError),

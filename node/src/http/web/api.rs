@@ -66,8 +66,13 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
     {
         return Err(error);
     }
-    let action = if matches!(target, Target::Change(..)) { "delete" } else { "pull" };
-    let wanted = target.repository().map_or_else(Resource::catalog, |name| Resource::repository(name, &[action]));
+    let actions: &[&str] = match target {
+        Target::Change(..) => &["delete"],
+        // A token gets those of them that the account has.
+        Target::Read(Read::Untagged(_) | Read::Deleted(_) | Read::Deletion(_)) => &["pull", "push", "delete"],
+        _ => &["pull"],
+    };
+    let wanted = target.repository().map_or_else(Resource::catalog, |name| Resource::repository(name, actions));
     let request = RefusedRequest {
         front: call.front,
         head: call.head,

@@ -5,7 +5,7 @@ use super::{
     target::{Change, Form, Read},
 };
 use crate::{
-    auth::{Caller, Delete, Grant, Kind, Role},
+    auth::{Caller, Delete, Denied, Grant, Kind, Pull, Right, Role},
     browse::{Download, Found, Selection},
     config::address,
     http::{
@@ -148,20 +148,22 @@ impl<'a> Call<'a> {
                 show(caller, frame, list, move |frame, list| lists::tags(frame, &selection, list))
             }
             Read::Untagged(name) => {
-                let list = browser.untagged(&self.grant(caller, &name)?, selection.clone()).await?;
+                let list = browser.untagged(&self.former_images_grant(caller, &name)?, selection.clone()).await?;
                 show(caller, frame, list, move |frame, list| lists::untagged(frame, &selection, list))
             }
             Read::Deleted(name) => {
-                let list = browser.trash(&self.grant(caller, &name)?, selection.clone()).await?;
+                let list = browser.trash(&self.former_images_grant(caller, &name)?, selection.clone()).await?;
                 show(caller, frame, list, move |frame, list| lists::trash(frame, &selection, list))
             }
             Read::Image(name, reference) => {
                 let platform = query.get("platform").map(|digest| digest.parse()).transpose()?;
-                let found = browser.image(&self.grant(caller, &name)?, &reference, platform, everything).await?;
+                let grant = self.grant(caller, &name)?;
+                let sees_former_images = self.former_images_grant(caller, &name).is_ok();
+                let found = browser.image(&grant, &reference, platform, everything, sees_former_images).await?;
                 show(caller, frame, found, image::page)
             }
             Read::Deletion(name) => {
-                let grant = self.grant(caller, &name)?;
+                let grant = self.former_images_grant(caller, &name)?;
                 let selected = selected(&query.all("reference").collect::<Vec<_>>())?;
                 let references = selected.into_iter().map(|selected| selected.reference).collect();
                 let deletion = browser.deletion(&grant, references, everything).await?;
@@ -257,6 +259,15 @@ impl<'a> Call<'a> {
 
     pub(super) fn grant<K: Kind>(&self, caller: &Caller, name: &RepositoryName) -> Result<Grant<K>, Error> {
         Ok(self.front.access().policy().grant(caller, &self.front.stored_name(name.clone()))?)
+    }
+
+    /// Permission for a read that shows overwritten, untagged or deleted images.
+    pub(super) fn former_images_grant(&self, caller: &Caller, name: &RepositoryName) -> Result<Grant<Pull>, Error> {
+        let grant: Grant<Pull> = self.grant(caller, name)?;
+        match self.front.access().policy().sees_former_images(caller, grant.repository()) {
+            true => Ok(grant),
+            false => Err(Denied { right: Right::Push, repository: grant.repository().clone() }.into()),
+        }
     }
 
     /// Permission to delete and undelete, if the configuration allows that in this repository.

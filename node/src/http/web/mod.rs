@@ -27,7 +27,7 @@ mod users;
 pub(super) use call::Call;
 
 use super::{body::Body, front::Setup, headers, origin::Origin, route::Route};
-use crate::{auth::Logins, browse::Browser, operator::Desk};
+use crate::{auth::Logins, browse::Browser, config::Served, operator::Desk};
 use flotilla_proto::admin::Status;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Response, StatusCode, header, request::Parts};
@@ -40,10 +40,10 @@ pub type GetStatus = Box<dyn Fn() -> BoxFuture<'static, anyhow::Result<Status>> 
 
 /// Components and settings of the web page and its API.
 pub struct Web {
-    /// True if `/ui/` is served.
-    pub ui: bool,
-    /// True if `/api/v1/` is served.
-    pub api: bool,
+    /// The setting for `/ui/`.
+    pub ui: Served,
+    /// The setting for `/api/v1/`.
+    pub api: Served,
     /// Source of the content.
     pub browser: Browser,
     /// Logins of the page for users of the password file, if there is one.
@@ -64,17 +64,17 @@ impl Web {
     /// Route of a path that belongs to the page or the API.
     pub(super) fn route(&self, path: &str) -> Option<Route> {
         if let Some(rest) = path.strip_prefix("/api/v1/") {
-            return self.api.then(|| Route::Api(rest.to_owned()));
+            return self.api.is_enabled().then(|| Route::Api(rest.to_owned()));
         }
         let rest = if path == "/ui" { "" } else { path.strip_prefix("/ui/")? };
-        self.ui.then(|| Route::Ui(rest.to_owned()))
+        self.ui.is_enabled().then(|| Route::Ui(rest.to_owned()))
     }
 }
 
 /// Response to `GET /`: browsers are sent to the page, and load balancers get an empty 200.
 pub(super) fn root(setup: &Setup, head: &Parts, origin: &Origin<'_>) -> Response<Body> {
     let wants_html = field(head, "accept").is_some_and(|types| types.contains("text/html"));
-    match setup.web.as_ref().is_some_and(|web| web.ui) && wants_html {
+    match setup.web.as_ref().is_some_and(|web| web.ui.is_enabled()) && wants_html {
         true => see_other(&origin.path("/ui/")),
         false => Response::new(Body::Empty),
     }

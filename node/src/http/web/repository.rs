@@ -94,13 +94,12 @@ impl Page<'_> {
         }
         let from = format!("{}@{}", typed.source, typed.digest);
         let to = format!("{}:{}", typed.repository, typed.tag);
-        if self.field("confirmed") != to
-            && let Some(warning) = self.warning(&from, &to).await?
-        {
+        let allow_blocked = self.field("confirmed") == to;
+        if !allow_blocked && let Some(warning) = self.warning(&from, &to).await? {
             return Ok(Some(warning));
         }
 
-        self.ask(TagImage { from, to, replace: typed.replace }).await?;
+        self.ask(TagImage { from, to, replace: typed.replace, allow_blocked }).await?;
         Ok(None)
     }
 

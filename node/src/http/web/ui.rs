@@ -64,7 +64,14 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
         None => path.to_owned(),
     };
     let (prefix, host) = (call.origin.prefix.to_owned(), call.origin.authority.to_owned());
-    let frame = Frame { prefix, host, here, has_users: call.has_users(), has_api: call.web.api, ..Frame::default() };
+    let frame = Frame {
+        prefix,
+        host,
+        here,
+        has_users: call.has_users(),
+        has_api: call.web.api.is_enabled(),
+        ..Frame::default()
+    };
     let contact_of_registry = call.front.access().policy().contact().map(str::to_owned);
     let mut visit = Visit { call, is_post, frame, slots: Slots { contact_of_registry, ..Slots::default() } };
     let mut response = match visit.answer(path, target).await {
@@ -176,6 +183,7 @@ impl Visit<'_> {
         if let Some(name) = target.repository() {
             self.slots.contact_of_namespace = policy.contact_of(&caller, name).map(str::to_owned);
             self.check_deletes(&caller, name);
+            self.frame.sees_former_images = call.former_images_grant(&caller, name).is_ok();
             let is_writable = |grant| call.front.registry().check_write(&grant).is_ok();
             self.frame.pushes = call.grant::<Push>(&caller, name).is_ok_and(is_writable) && self.frame.stale.is_none();
         }

@@ -3,7 +3,7 @@
 use super::{Replica, compare, propose};
 use crate::{metadata::Command, telemetry::Throttle};
 use flotilla_proto::{
-    metadata::{NODE_ID_BASE, supported_level},
+    metadata::{FULL_ACCESS_LEVELS, NODE_ID_BASE, supported_level},
     wire::metadata as meta,
 };
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -73,7 +73,7 @@ pub(crate) async fn raise_feature_level(replica: &Replica, auto: bool) {
     let is_new = !replica.me.log_seen && replica.me.node_id < NODE_ID_BASE;
     let Some(known) = common_level(replica).filter(|_| auto || is_new && replica.options.upgrade_new) else { return };
     let now = replica.state.view().ok().and_then(|view| view.cluster().ok()).map(|cluster| cluster.feature_level);
-    if now.is_none_or(|now| now.max(1) >= known) {
+    if now.is_none_or(|now| now.max(1) >= known) || upgrade_awaits_policy(replica) {
         return;
     }
     let raise = Command::RaiseFeatureLevel(meta::RaiseFeatureLevel { level: known });
@@ -82,6 +82,13 @@ pub(crate) async fn raise_feature_level(replica: &Replica, auto: bool) {
         Ok(None) => {}
         Err(error) => tracing::warn!(%error, "the feature level could not be raised; it will be tried again"),
     }
+}
+
+/// True if the users have full access only by the default of an earlier release, which the next feature level ends.
+pub(crate) fn upgrade_awaits_policy(replica: &Replica) -> bool {
+    let cluster = replica.state.view().ok().and_then(|view| view.cluster().ok()).unwrap_or_default();
+    let has_policy = cluster.access.is_some_and(|access| access.policy_version > 0);
+    replica.options.upgrade_needs_policy && !has_policy && FULL_ACCESS_LEVELS.contains(&cluster.feature_level)
 }
 
 /// Highest feature level that all members support. `None` if one of them has not answered recently.

@@ -1,6 +1,7 @@
 //! Reasons why a node does not serve, and what it knows about the other members.
 
 use super::RaftStore;
+use crate::raft::replica::upkeep;
 use crate::{
     clock::{self, millis},
     problems::Finding,
@@ -218,6 +219,11 @@ impl RaftStore {
     pub async fn answers(&self) -> BTreeMap<u64, (Duration, wire::CompareResponse)> {
         self.hear_all_members().await;
         self.known_answers().await
+    }
+
+    /// See [`upkeep::upgrade_awaits_policy`].
+    pub(crate) fn upgrade_awaits_policy(&self) -> bool {
+        self.host.parts().is_some_and(|parts| upkeep::upgrade_awaits_policy(&parts.replica))
     }
 
     /// True if this node does not ask that member at present.

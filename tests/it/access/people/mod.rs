@@ -2,6 +2,7 @@
 
 mod accounts;
 mod active_directory;
+pub mod anonymous;
 mod clients;
 pub mod directory;
 mod histories;

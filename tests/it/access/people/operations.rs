@@ -39,9 +39,9 @@ const OF_THE_CLUSTER: &str = "Collect Verify GetVerification RemoveNode ReplaceN
     PurgeSecondStore";
 
 /// Each other operation: what a caller needs, with `|` between alternatives, and a request that changes nothing. Admins need nothing.
-const PUBLIC: &str = r#"
-Explain: [login pull | audit, {what: "pay/api:v1"}]
-GetTrash: [login pull | audit, {repository: pay/api}]
+pub(super) const PUBLIC: &str = r#"
+Explain: [login push | audit, {what: "pay/api:v1"}]
+GetTrash: [login push | audit, {repository: pay/api}]
 Undelete: [delete, {repository: pay/api, reference: none}]
 DeleteRepository: [delete, {name: pay/none}]
 GetProxy: [audit, {}]

@@ -80,10 +80,10 @@ const ROWS: &str = r#"
 const DIGEST: &str = "sha256:0000000000000000000000000000000000000000000000000000000000000000";
 const UPLOAD: &str = "00000000-0000-0000-0000-000000000000";
 
-struct Row {
+pub(super) struct Row {
     variant: String,
-    request: String,
-    body: Vec<u8>,
+    pub(super) request: String,
+    pub(super) body: Vec<u8>,
     needs: String,
 }
 
@@ -124,7 +124,7 @@ fn rows_of_sites() -> Vec<Row> {
     rows.map(row).into()
 }
 
-fn rows() -> Vec<Row> {
+pub(super) fn rows() -> Vec<Row> {
     let table = ROWS.replace("DIGEST", DIGEST).replace("UPLOAD", UPLOAD);
     let table: Vec<[String; 4]> = serde_yaml_ng::from_str(&table).unwrap();
     let row = |[variant, request, body, needs]: [String; 4]| Row { variant, request, body: body.into(), needs };
@@ -132,7 +132,7 @@ fn rows() -> Vec<Row> {
 }
 
 /// The variants of an enum in a source file, like `Route::Root`.
-fn variants(source: &str, name: &str) -> Vec<String> {
+pub(super) fn variants(source: &str, name: &str) -> Vec<String> {
     let (_, rest) = source.split_once(&format!("enum {name} {{")).unwrap();
     let lines = rest.lines().map(str::trim).take_while(|line| *line != "}");
     let declarations = lines.filter(|line| line.starts_with(|letter: char| letter.is_ascii_uppercase()));
@@ -153,7 +153,7 @@ fn assert_each_route_has_a_row(rows: &[Row]) {
     assert!(differences.is_empty(), "these routes lack a row, or no longer exist: {differences:?}");
 }
 
-fn is_refusal(answer: &Response) -> bool {
+pub(super) fn is_refusal(answer: &Response) -> bool {
     let is_sent_to_sign_in = answer.status == 303 && answer.header("location").starts_with("/ui/-/sign-in");
     let texts = ["may not act for another site", "this site does not know the rule"];
     [401, 403].contains(&answer.status.as_u16())

@@ -4,6 +4,7 @@ use super::{
     ADMINS_GROUP, Harbor,
     accounts::Accounts,
     folder::{self, Folder, Projects},
+    protections,
     secrets::Secrets,
 };
 use crate::{
@@ -12,6 +13,7 @@ use crate::{
 };
 use anyhow::Context as _;
 use flotilla_client::{
+    admin,
     harbor::{
         REPLICATION_AGENT,
         settings::{Project, Settings},
@@ -22,13 +24,16 @@ use flotilla_client::{
 use flotilla_proto::admin::access::GetPolicy;
 use serde::Serialize;
 use serde_json::json;
-use serde_yaml_ng::Value;
+use serde_yaml_ng::{Mapping, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DOCUMENT_HEAD: &str = "From Harbor. In a retention rule, `lastimages: 1000000000` keeps all images, and `untagged: 36500d` all untagged ones.";
 const CONFIG_HEAD: &str = "Merge this into the configuration of all nodes, and create the password files.
 # With this `useragent`, Harbor neither counts nor logs the rule's reads as pulls, so its retention is not disturbed.
 # With `deletes`, the rule moves its copies to the trash when Harbor deletes them.";
+const UNREADABLE: &str = "cannot compare with the earlier run; correct or remove its files";
+const UNSIGNED: &str = "unsigned images can be pulled until you add `keys` and `signedby` to the document. Harbor knows no key, \
+    because it accepts any signature";
 const NEVER_MOVED: &str = "Never moved: Harbor's built-in admin, CLI secrets, scan results, logs, disabled rules, and the charts of \
     ChartMuseum.";
 
@@ -55,23 +60,36 @@ pub(super) async fn write(
 
     let refuse_nested_groups = settings.has_directory() && !accepts_nested_groups;
     let unreadable = settings.unreadable_projects.keys().cloned().collect();
+    let earlier: Option<Projects> =
+        folder.has_files().then(|| folder.yaml(folder::PROJECTS)).transpose().context(UNREADABLE)?;
+    let signed = earlier.as_ref().map(|earlier| earlier.signed.clone()).unwrap_or_default();
     let mut projects =
-        Projects { harbor: harbor.url.clone(), refuse_nested_groups, unreadable, projects: BTreeMap::new() };
+        Projects { harbor: harbor.url.clone(), refuse_nested_groups, unreadable, signed, projects: BTreeMap::new() };
+
+    let (registry, mut policy) = present_policy(node, &mut report).await?;
     for project in &settings.projects {
+        let name = &project.name;
         let namespace = translate::project(settings, project, &people, output::now(), &mut report);
-        files.insert(folder::document(&project.name), yaml(DOCUMENT_HEAD, &namespace.document)?);
-        projects.projects.insert(project.name.clone(), namespace.extras);
+        let mut document: Mapping = serde_yaml_ng::from_value(serde_yaml_ng::to_value(&namespace.document)?)?;
+        let earlier_documents =
+            protections::earlier_documents(registry.as_ref(), folder, name).await.context(UNREADABLE)?;
+        protections::keep(&mut document, &earlier_documents, name, &mut report);
+
+        projects.signed.extend(project.requires_signatures().then(|| name.clone()));
+        if projects.signed.contains(name) && !protections::checks_signatures(&document) {
+            report.warn(name, UNSIGNED);
+        }
+        files.insert(folder::document(name), yaml(DOCUMENT_HEAD, &document)?);
+        projects.projects.insert(name.clone(), namespace.extras);
     }
     note_logins(settings, refuse_nested_groups, &mut report);
 
-    let mut policy = present_policy(node, &mut report).await?;
     extend_policy(&mut policy, settings, &projects, people.admins(&mut report))?;
     note_rules_in_force(&policy, &mut report);
     let mut accounts = Accounts::translate(&people, secrets, &mut report);
     let summary = Summary::of(settings, &accounts);
-    if folder.has_files() {
-        follow_deletions(folder, harbor, &mut accounts, &mut report)
-            .context("cannot compare with the earlier files; correct or remove them")?;
+    if let Some(earlier) = earlier.filter(|earlier| earlier.harbor == harbor.url) {
+        follow_deletions(folder, &earlier, settings, &mut accounts, &mut report).context(UNREADABLE)?;
     }
 
     let mut configuration = configuration(harbor, &mut report);
@@ -233,16 +251,11 @@ fn note_rules_in_force(policy: &Value, report: &mut Report) {
 /// Harbor does not list what it has deleted, but the earlier files do.
 fn follow_deletions(
     folder: &Folder,
-    harbor: &Harbor,
+    earlier: &Projects,
+    settings: &Settings,
     accounts: &mut Accounts,
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    let earlier: Projects = folder.yaml(folder::PROJECTS)?;
-    if earlier.harbor != harbor.url {
-        return Ok(());
-    }
-
-    let settings = &harbor.settings;
     let exists = |name: &String| {
         settings.unreadable_projects.contains_key(name) || settings.projects.iter().any(|project| project.name == *name)
     };
@@ -252,8 +265,9 @@ fn follow_deletions(
     accounts.follow_deletions(folder, settings)
 }
 
-/// Its line `version` makes the file fail if the policy changes meanwhile.
-async fn present_policy(node: &Node, report: &mut Report) -> anyhow::Result<Value> {
+/// The policy, whose line `version` makes the file fail if it changes meanwhile. Also returns the registry if it has a policy, as it
+/// has after an earlier run.
+async fn present_policy(node: &Node, report: &mut Report) -> anyhow::Result<(Option<admin::Node>, Value)> {
     const EMPTY: &str = "version: 0\nrules: []";
 
     let answer = async { anyhow::Ok(node.open()?.ask(GetPolicy {}).await?) }.await;
@@ -273,7 +287,8 @@ async fn present_policy(node: &Node, report: &mut Report) -> anyhow::Result<Valu
     if text.contains('#') {
         report.note(folder::POLICY, "The comments of the present policy are dropped");
     }
-    serde_yaml_ng::from_str(text).context("cannot read the present policy")
+    let registry = answer.as_ref().is_ok_and(|policy| policy.version > 0).then(|| node.open()).transpose()?;
+    Ok((registry, serde_yaml_ng::from_str(text).context("cannot read the present policy")?))
 }
 
 /// Adds the administrators, and allows owners what their projects use. A repetition adds nothing twice.

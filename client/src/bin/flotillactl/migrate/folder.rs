@@ -5,7 +5,7 @@ use flotilla_client::{harbor::translate::Extras, platform, text};
 use flotilla_proto::{admin::access::Password, browse::Time, oci::RepositoryName};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     io::Write as _,
     path::{self, Path, PathBuf},
@@ -32,6 +32,9 @@ pub(super) struct Projects {
     /// The projects that were left out, because Harbor did not return their settings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) unreadable: Vec<String>,
+    /// The projects that have required signatures in this or an earlier run.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) signed: BTreeSet<String>,
     pub(super) projects: BTreeMap<String, Extras>,
 }
 

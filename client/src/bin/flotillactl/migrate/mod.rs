@@ -8,6 +8,7 @@ mod accounts;
 mod apply;
 mod draft;
 mod folder;
+mod protections;
 mod secrets;
 mod verify;
 

@@ -1,6 +1,6 @@
 //! Refuses arguments and files with which the nodes would fail only after they were copied to all machines.
 
-use super::{Arguments, MODE_PUBLIC, MODE_SECRET, Machine, NodeFile, PKI};
+use super::{Arguments, MODE_PUBLIC, MODE_SECRET, Machine, NodeFile, PKI, environment};
 use crate::pki;
 use anyhow::{Context as _, ensure};
 use ipnet::IpNet;
@@ -88,12 +88,9 @@ pub(super) fn read_common_files(arguments: &Arguments) -> anyhow::Result<Vec<Nod
     }
 
     if let Some(path) = &arguments.environment {
-        files.push(NodeFile { name: "environment", text: without_export(&pki::read(path)?), mode: MODE_SECRET });
+        let text =
+            environment::for_systemd(&pki::read(path)?).with_context(|| format!("correct {}", path.display()))?;
+        files.push(NodeFile { name: "environment", text, mode: MODE_SECRET });
     }
     Ok(files)
-}
-
-/// systemd ignores a variable that is written for the shell.
-fn without_export(variables: &str) -> String {
-    variables.lines().flat_map(|line| [line.strip_prefix("export ").unwrap_or(line), "\n"]).collect()
 }

@@ -1,6 +1,7 @@
 //! The command `cluster prepare`, which writes the files for the machines of a cluster. It needs no node. This file creates the
 //! folder of a new cluster, and `existing` changes one.
 
+mod environment;
 mod existing;
 mod haproxy;
 mod input;
@@ -10,7 +11,7 @@ mod tests;
 use crate::{output, pki};
 use anyhow::Context as _;
 use clap::{ArgGroup, Args};
-use flotilla_client::platform;
+use flotilla_client::{platform, words::shell_word};
 use serde_json::json;
 use std::{
     fs,
@@ -223,12 +224,13 @@ fn print_next_steps(dir: &Path, machines: &[Machine<'_>]) -> anyhow::Result<()> 
 
     output::line(&format!("copy {} to /etc/haproxy on the load balancer", dir.join(haproxy::FILE).display()))?;
     output::line("when the nodes run, create the first user on one of them: flotillactl user add NAME")?;
+    output::line("then grant permissions, because nobody has any yet: flotillactl policy apply FILE")?;
 
     let dir = dir.display();
     output::line(&format!(
         "keep {dir} secret: its CA gives full control over the cluster. To renew the certificates:"
     ))?;
-    output::line(&format!("  flotillactl cluster prepare {dir} --renew"))
+    output::line(&format!("  flotillactl cluster prepare {} --renew", shell_word(&dir.to_string())))
 }
 
 /// The values from the arguments are quoted as JSON, so that YAML takes none for a number or a comment.

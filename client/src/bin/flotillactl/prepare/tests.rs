@@ -90,7 +90,7 @@ fn no_node_gets_the_key_of_the_ca() {
 fn variables_for_a_shell_are_written_for_systemd() {
     let folder = folder_with_inputs();
     prepare(&folder, "a,--environment=@/keys").unwrap();
-    assert_eq!(written(&folder, "a/environment"), "ID=a\nSECRET=export b\n");
+    assert_eq!(written(&folder, "a/environment"), "ID=a\nSECRET=\"export b\"\n");
 }
 
 #[test]

@@ -320,7 +320,7 @@ async fn the_secrets_of_a_removed_user_and_a_robot_without_rights_are_problems()
 
     stage.rotate(&user("cy"), "ci").await.expect(200);
     let without_ann = Access::new(Policy::authenticated(), Some(passwords(&["cy"])), None);
-    stage.cluster.access = Arc::new(without_ann.with_state(stage.cluster.metadata.clone()));
+    stage.cluster.access = Arc::new(without_ann.with_state(stage.cluster.metadata.clone(), None));
     assert_eq!(stage.problems().await.matches("ann has lost their access").count(), 2);
     let refusal = stage.cluster.access.steward().unwrap().release("ann").await.unwrap_err();
     assert!(refusal.to_string().contains("robot secrets that still work"));

@@ -99,7 +99,7 @@ impl World {
         let counting = Arc::new(Counting(store.clone(), reads.clone()));
         let registry = Registry::new(counting, Arc::new(Memory::new()), Lifecycle::new(), Settings::default());
         let (desk, worker) = (Desk::new(registry.clone()), Retention::new(registry.clone()));
-        let access = Access::open().with_state(store.clone());
+        let access = Access::open().with_state(store.clone(), None);
         let world = Self { store, registry, desk, access, worker, reads, ids: AtomicU64::new(1) };
         world.raise(level);
         world

@@ -70,7 +70,9 @@ impl Sites {
         });
 
         let standby_address = standby.node().http.clone();
-        let route = move |request: Asked| {
+        let route = move |mut request: Asked| {
+            // The standby would otherwise ask for passwords over HTTPS.
+            request.headers_mut().insert("x-forwarded-proto", "http".parse().unwrap());
             let address = standby_address.clone();
             async move {
                 match header(&request, "host") {

@@ -57,7 +57,7 @@ impl Refusals {
 }
 
 pub(super) async fn run(node: &Node, folder: &Folder, arguments: &Arguments) -> anyhow::Result<()> {
-    let Projects { harbor, refuse_nested_groups, unreadable, projects } = folder.yaml(folder::PROJECTS)?;
+    let Projects { harbor, refuse_nested_groups, unreadable, projects, .. } = folder.yaml(folder::PROJECTS)?;
     let robots: Vec<Robot> = folder.yaml(folder::ROBOTS)?;
     let is_same_harbor = endpoint::split(&harbor)?.0.host == endpoint::split(&arguments.url)?.0.host;
     ensure!(

@@ -6,6 +6,7 @@ use crate::{
     migrate::{ADMINS_GROUP, NOBODY, PROBE},
     output,
 };
+use flotilla_client::words::shell_word;
 use flotilla_client::{
     admin,
     harbor::{
@@ -235,7 +236,9 @@ async fn compare_robots<'a>(
         ImportRobot::is_foreign_name(name) && !is_in_unreadable_project
     };
     for name in ends_here.keys().filter(is_unknown_at_harbor) {
-        findings.differences.insert(format!("the robot {name} works only here: flotillactl robot delete '{name}'"));
+        findings
+            .differences
+            .insert(format!("the robot {name} works only here: flotillactl robot delete {}", shell_word(name)));
     }
     Ok(common)
 }

@@ -396,6 +396,8 @@ pub struct ProposeRequest {
     /// of the operations that belong to a trace, as in the header of W3C
     #[prost(string, repeated, tag = "2")]
     pub traceparents: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub awaits_backup: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeResponse {
@@ -412,12 +414,15 @@ pub mod propose_response {
         NotLeader(super::NotLeader),
     }
 }
+/// `lacks_backup`: the sender has asked for `awaits_backup`, but the entry has not reached the metadata backup in time.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Outcomes {
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub outcomes: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(uint64, tag = "2")]
     pub index: u64,
+    #[prost(bool, tag = "3")]
+    pub lacks_backup: bool,
 }
 /// `address` is the address of the leader, if the responding node knows it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -2070,6 +2070,9 @@ pub struct RobotSecret {
     /// from feature level 8 on: the same end by the wall clock; the earlier one counts
     #[prost(uint64, optional, tag = "5")]
     pub until_wall: ::core::option::Option<u64>,
+    /// from feature level 8 on: a further end, while its receiver has no access
+    #[prost(uint64, optional, tag = "6")]
+    pub grace_until_wall: ::core::option::Option<u64>,
 }
 /// The person who has seen a secret, or an earlier one with which the robot has got it. The texts are empty for an operator.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3507,6 +3510,11 @@ pub struct Pairing {
     /// for a rule of the other site, the `http.host` of that site; may be empty
     #[prost(string, tag = "19")]
     pub peer_url: ::prost::alloc::string::String,
+    /// From feature level 8 on, for a rule of this site:
+    ///
+    /// time from which the standby had the home's access, as in `access_hash`; 0 if unknown
+    #[prost(uint64, tag = "20")]
+    pub access_synced_wall: u64,
 }
 /// Replaces or removes the record that has `pairing.version`, or creates one for 0. Otherwise the count is 0.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -274,6 +274,16 @@ pub struct Image {
     pub state: Option<ImageState>,
 }
 
+impl Image {
+    /// True if `blocked` names it, so that it has no `content`.
+    pub fn is_quarantined(&self) -> bool {
+        self.trust
+            .iter()
+            .flat_map(|trust| &trust.rules)
+            .any(|ruling| ruling.rule == crate::trust::Ruling::BLOCKED_DIGEST)
+    }
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Kept {

@@ -3,7 +3,10 @@
 mod machines;
 pub mod page;
 
-use crate::faults::{Disks, fill};
+use crate::{
+    access::{apply, get, robot},
+    faults::{Disks, fill},
+};
 use flotilla_tests::{
     cluster::next_version,
     cluster::{Cluster, Node, Storage, operator},
@@ -126,6 +129,23 @@ async fn an_image_with_a_leaked_secret_is_purged() {
     machines.follow("leaked-secret").await;
     machines.cluster.client().get("/v2/team/app/manifests/leak").await.expect_err("it is purged");
     machines.check().await;
+}
+
+#[tokio::test]
+async fn a_stolen_secret_stays_revoked_after_the_restore_of_the_images() {
+    let mut machines = three().await;
+    let node = &machines.cluster.nodes[0];
+    apply(node, "rules: [{repositories: 'team/**', users: $all, rights: [push, delete]}]").await;
+    let stolen = robot(node, "ci").await;
+    let before = node.status().await.unwrap().applied_index.to_string();
+    node.ask(&["delete", "team/app:v1"]).await;
+
+    machines.stands_for("2026-05-04T09:00:00Z", &before);
+    machines.follow("stolen-credentials").await;
+    machines.check().await;
+    for node in &machines.cluster.nodes {
+        get(node, &stolen, "/v2/pay/api/tags/list").await.expect(401).unwrap();
+    }
 }
 
 #[tokio::test]

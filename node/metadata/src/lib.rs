@@ -10,6 +10,7 @@
 //!
 //! The server's module `raft` contains the production implementation of [`MetadataStore`]. Read `state/apply.rs` next.
 
+pub mod backup;
 mod by_namespace;
 pub mod clock;
 pub mod inspect;
@@ -64,6 +65,9 @@ pub enum Error {
     /// The node is not known to share the leader's blob store; the change was not proposed.
     #[error("this node takes no writes until it has reached the blob store of its cluster")]
     HeldBack,
+    /// A change that may remove access is in effect, but the metadata backup does not have it. See [`backup`].
+    #[error("{}", backup::MISSING)]
+    NotBackedUp,
 }
 
 /// Terms on which a node serves pulls while no leader serves anywhere.
@@ -143,6 +147,8 @@ pub trait MetadataStore: Send + Sync + 'static {
 
 /// Time limit for changes and barriers that no client is waiting for.
 const LEADER_WAIT: Duration = Duration::from_secs(20);
+/// Time between two checks if the node serves without a leader.
+const DEGRADED_POLL: Duration = Duration::from_millis(50);
 
 /// Time limit and origin of a change.
 #[derive(Clone, Copy, Debug)]
@@ -186,6 +192,24 @@ impl dyn MetadataStore {
     pub async fn change_with<C: Change>(&self, change: C, terms: Terms<'_>) -> Result<C::Outcome, Error> {
         let outcome = self.propose_for(self.stored_request(terms)?, change.into_command(), terms.deadline).await?;
         C::outcome(outcome).map_err(|outcome| Error::Unexpected(format!("{outcome:?}")))
+    }
+
+    /// Waits until this node has every change that it can get: through a barrier, or because it has found that no leader serves
+    /// anywhere. In that case, returns the terms on which it serves.
+    pub async fn await_newest_state(&self, deadline: Instant) -> Result<Option<Degraded>, Error> {
+        let decided = async {
+            loop {
+                match self.degraded() {
+                    Some(degraded) => return degraded,
+                    None => tokio::time::sleep(DEGRADED_POLL).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            degraded = decided => Ok(Some(degraded)),
+            passed = self.barrier(deadline) => passed.map(|()| None),
+        }
     }
 
     /// The part of the request that goes into the log.

@@ -132,7 +132,7 @@ pub enum NotVerified {
     /// Too many other attempts are waiting.
     #[error("too many passwords are being verified; try again later")]
     Busy,
-    /// The source of the caller does not answer. The text says so.
+    /// The source of the caller, or the cluster, does not answer. The text says so.
     #[error("{0}")]
     Source(&'static str),
     /// The token may be valid, but its key may be known only to nodes that cannot be reached.
@@ -388,10 +388,11 @@ impl Access {
         }
     }
 
-    /// Makes sure that this node has missed no change of access, if it reaches a leader. [`Access::caller`] does this itself.
-    pub async fn confirm(&self) {
-        if let Some(replicated) = &self.replicated {
-            replicated.records.confirm().await;
+    /// Fails if this node may have missed a change of access. [`Access::caller`] does this itself.
+    pub async fn ensure_caught_up(&self) -> Result<(), NotVerified> {
+        match self.records() {
+            Some(records) => records.ensure_caught_up().await,
+            None => Ok(()),
         }
     }
 
@@ -407,7 +408,7 @@ impl Access {
         client: Option<IpAddr>,
         freshness: Freshness,
     ) -> Result<Caller, NotVerified> {
-        self.confirm().await;
+        self.ensure_caught_up().await?;
         let Some(authorization) = authorization.filter(|_| self.checks_credentials()) else {
             return Ok(Caller::Anonymous);
         };
@@ -443,7 +444,7 @@ impl Access {
         freshness: Freshness,
     ) -> Result<Caller, NotVerified> {
         if let Some(robots) = self.robots().filter(|_| robots::is_secret(password.trim())) {
-            return robots.verify(user, password.trim()).await;
+            return robots.verify(self, user, password.trim()).await;
         }
         if let Some(logins) = self.logins().filter(|_| StoredLogins::is_secret(password.trim())) {
             return logins.verify(password.trim()).await;
@@ -452,7 +453,7 @@ impl Access {
             return Ok(Caller::Workload(Arc::new(verified?)));
         }
         if let Some(robots) = self.robots()
-            && let Some(verified) = robots.verify_imported(user, password, client).await
+            && let Some(verified) = robots.verify_imported(self, user, password, client).await
         {
             return verified;
         }
@@ -572,7 +573,7 @@ impl Access {
                 found.filter(|_| self.local_users.is_some()).ok_or(NEW_PASSWORD)?;
                 self.admit_user(name.clone())
             }
-            Some(Proof::Robot { stamp }) => replicated()?.robots.resume(name, &stamp).await,
+            Some(Proof::Robot { stamp }) => replicated()?.robots.resume(self, name, &stamp).await,
             Some(Proof::Login { id }) => replicated()?.logins.resume(&id).await,
             Some(Proof::Person { source, groups }) => admit(Person { groups, source, ..Person::default() }),
             Some(Proof::Account { key, stamp, revision, source, groups }) => {

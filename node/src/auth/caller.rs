@@ -46,7 +46,7 @@ impl Caller {
 
     /// True for a robot that an operator or an admin has created.
     pub(crate) fn is_operators_robot(&self) -> bool {
-        matches!(self, Self::Robot(robot) if robot.is_of_operator)
+        matches!(self, Self::Robot(robot) if robot.is_of_operator && !robot.may_only_pull)
     }
 
     /// The claims of its token, if it sent one.
@@ -114,6 +114,11 @@ impl Caller {
         }
     }
 
+    /// True for a robot whose secret was issued to a person who has lost their access.
+    pub(crate) fn may_only_pull(&self) -> bool {
+        self.robot().is_some_and(|robot| robot.may_only_pull)
+    }
+
     /// The list of a robot; empty for other callers.
     pub(super) fn allowed(&self) -> &[Allowed] {
         self.robot().map_or(&[], |robot| &robot.allowed)
@@ -141,7 +146,9 @@ impl Caller {
     /// secret that outlasts it.
     pub(super) fn may_have(&self, right: Right) -> bool {
         match right {
-            Right::Pull | Right::Push | Right::Delete => true,
+            Right::Pull => true,
+            _ if self.may_only_pull() => false,
+            Right::Push | Right::Delete => true,
             Right::Manage => matches!(self, Self::User(_)) || matches!(self, Self::Person(person) if !person.is_kept),
             Right::Own => !matches!(self, Self::Anonymous | Self::Guest(_) | Self::Bearer(..)),
             Right::Scan | Right::Report => !matches!(self, Self::Anonymous | Self::Guest(_)),

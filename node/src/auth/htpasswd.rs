@@ -177,7 +177,7 @@ pub(super) fn verify_bcrypt(password: &str, hash: &str) -> bool {
 }
 
 /// See [`Users::stamp`]. It is of no use without the salt in the hash.
-pub(super) fn stamp_of(hash: &str) -> String {
+pub(crate) fn stamp_of(hash: &str) -> String {
     hex::encode(&Sha256::digest(hash)[..16])
 }
 

@@ -1,15 +1,21 @@
-//! The things that outlast a person's account: robot secrets that they have received, webhooks that they have added, and namespaces
-//! that name them. `account show`, `block` and `release` list those of one account, and `status` those of all leavers.
+//! The things that outlast a person's account: robot secrets that they have received, webhooks that they have added, and the
+//! places where the policy or a namespace names them. `account show` and `block` list those of one account, and `status` those of all
+//! leavers. A name is only released once nothing is granted to it.
 
 use super::{
-    Access,
+    Access, Right,
     lookup::leaver_name,
+    pattern::matches,
     robots::{self, Findings},
-    rules::Rules,
+    rules::{Identity, Rules},
 };
-use crate::metadata::{self, View, query::Account};
+use crate::metadata::{
+    self, View,
+    query::{Account, Order},
+};
+use flotilla_client::words::{duration, shell_word};
 use flotilla_proto::admin::namespaces::namespace_of;
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 /// Maximum number of lines about one account.
 const LISTED_MAX: usize = 200;
@@ -27,10 +33,22 @@ struct Item {
 }
 
 enum Kind {
-    Secret { robot: String },
-    Webhook { name: String, origin: String },
+    /// `grace_ms` is the rest of the time for which it can pull, if its receiver has left.
+    Secret {
+        robot: String,
+        grace_ms: Option<u64>,
+        is_former: bool,
+    },
+    Webhook {
+        name: String,
+        origin: String,
+    },
     Owner,
     Member,
+    /// `place` is a part of the policy, like `rule 3`.
+    Policy {
+        place: String,
+    },
 }
 
 /// The rest of a sentence that begins with the person.
@@ -38,13 +56,23 @@ impl fmt::Display for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let namespace = &self.namespace;
         match &self.kind {
-            Kind::Secret { robot } => write!(f, "has received a secret of the robot {robot} that still works"),
-            Kind::Webhook { name, origin } => {
-                write!(
-                    f,
-                    "added a webhook to {origin} that still exists: flotillactl webhook delete {namespace} {name}"
-                )
+            Kind::Secret { robot, grace_ms, is_former } => {
+                write!(f, "has received a secret of the robot {robot} that still works")?;
+                let Some(left) = grace_ms else { return Ok(()) };
+                write!(f, " for pulls, and is revoked in {}: flotillactl ", duration(*left))?;
+                match is_former {
+                    true => write!(f, "account block {} --secrets", shell_word(&self.person)),
+                    false => write!(f, "robot rotate {}", shell_word(robot)),
+                }
             }
+            Kind::Webhook { name, origin } => write!(
+                f,
+                "added a webhook to {origin}, which only sends while they have access: flotillactl webhook confirm {namespace} {name}"
+            ),
+            Kind::Policy { place } => write!(
+                f,
+                "has permissions through {place} of the policy, which a new user with that name would inherit: flotillactl policy get"
+            ),
             Kind::Owner => write!(
                 f,
                 "owns {namespace} by name, which a new user with that name would inherit: flotillactl namespace transfer {namespace} --owner NAME --keep-team"
@@ -69,7 +97,11 @@ fn all(view: &View, rules: &Rules) -> Result<Vec<Item>, metadata::Error> {
                 person: receiver.name,
                 account_key: receiver.account_key,
                 namespace: namespace_of(&name).unwrap_or_default().to_owned(),
-                kind: Kind::Secret { robot: name.clone() },
+                kind: Kind::Secret {
+                    robot: name.clone(),
+                    grace_ms: secret.grace_until_wall.and(robots::time_left(secret, mono)),
+                    is_former: robot.former.as_ref() == Some(secret),
+                },
             });
         }
     }
@@ -95,6 +127,47 @@ fn all(view: &View, rules: &Rules) -> Result<Vec<Item>, metadata::Error> {
     Ok(items)
 }
 
+/// The parts of the policy that grant something to a name.
+fn in_policy(view: &View, rules: &Rules, name: &str) -> Result<Vec<Item>, metadata::Error> {
+    let identity = Identity { name: Some(name), ..Identity::default() };
+    let mut places: BTreeSet<String> = rules.groups(identity).map(|group| format!("the group {group}")).collect();
+    places.extend(rules.is_admin(identity).then(|| "`admins`".to_owned()));
+    places.extend(rules.is_auditor(identity).then(|| "`auditors`".to_owned()));
+    let naming = (0..rules.written().len()).filter(|position| rules.users_of(*position).any(|user| user == name));
+    places.extend(naming.map(|position| format!("rule {}", position + 1)));
+
+    // A rule like `{user}/**` for `{user}` fits every name. It only counts if there is something to inherit.
+    for (pattern, reason) in rules.given(identity, Right::Pull, "**") {
+        let is_personal = reason.group.is_none() && !reason.rule.repositories.contains(&pattern);
+        let start = pattern.split('*').next().unwrap_or_default();
+        if is_personal
+            && reason.namespace.is_none()
+            && !view.list_repositories(Order::Name, start, &[], 1, &|name| matches(&pattern, name))?.is_empty()
+        {
+            places.insert(format!("rule {} (for {pattern})", reason.number + 1));
+        }
+    }
+
+    let item = |place| Item {
+        person: name.to_owned(),
+        account_key: name.to_owned(),
+        namespace: String::new(),
+        kind: Kind::Policy { place },
+    };
+    Ok(places.into_iter().map(item).collect())
+}
+
+/// One line for each thing that the next holder of a name would get.
+pub(super) fn granted_to(view: &View, rules: &Rules, name: &str) -> Result<Vec<String>, metadata::Error> {
+    let is_inherited = |item: &Item| item.account_key == name;
+    Ok(lines(in_policy(view, rules, name)?.into_iter().chain(all(view, rules)?.into_iter().filter(is_inherited))))
+}
+
+/// The names and ids of the people who have a working secret or a webhook. A new user with such a name would revive these.
+pub(super) fn holders(view: &View) -> Result<BTreeSet<String>, metadata::Error> {
+    Ok(all(view, &Rules::default())?.into_iter().map(|item| item.account_key).collect())
+}
+
 /// True if the text is the id of the account, or one of its names. The name counts, too: a person can get another id.
 pub(super) fn is_known_as(account: &Account, text: &str) -> bool {
     text == account.key || text == account.name() || account.record.names.iter().any(|name| name == text)
@@ -103,15 +176,18 @@ pub(super) fn is_known_as(account: &Account, text: &str) -> bool {
 /// One line for each item of an account.
 pub(super) fn of_account(view: &View, rules: &Rules, account: &Account) -> Result<Vec<String>, metadata::Error> {
     let is_own = |item: &Item| is_known_as(account, &item.account_key) || is_known_as(account, &item.person);
-    let mut lines: Vec<String> =
-        all(view, rules)?.into_iter().filter(is_own).map(|item| format!("{} {item}", item.person)).collect();
+    Ok(lines(in_policy(view, rules, account.name())?.into_iter().chain(all(view, rules)?.into_iter().filter(is_own))))
+}
+
+fn lines(items: impl Iterator<Item = Item>) -> Vec<String> {
+    let mut lines: Vec<String> = items.map(|item| format!("{} {item}", item.person)).collect();
     lines.dedup();
 
     if lines.len() > LISTED_MAX {
         let rest = lines.split_off(LISTED_MAX);
         lines.push(format!("and {} more", rest.len()));
     }
-    Ok(lines)
+    lines
 }
 
 /// The items of people who have lost their access, as problems for `status`.
@@ -122,6 +198,11 @@ pub(crate) struct LeaverProblems {
 }
 
 impl Access {
+    /// True if the webhooks with this `added_by` must send nothing, because their receivers may belong to a person who has left.
+    pub(crate) async fn pauses_webhooks_of(&self, added_by: &str) -> Result<bool, metadata::Error> {
+        Ok(added_by != OPERATOR && self.has_left(added_by).await?)
+    }
+
     pub(crate) async fn leaver_problems(&self) -> Result<LeaverProblems, metadata::Error> {
         let Some(records) = self.records() else { return Ok(LeaverProblems::default()) };
         let users = self.users_of_file().await;
@@ -135,7 +216,7 @@ impl Access {
                     Kind::Secret { .. } => &mut secrets,
                     Kind::Webhook { .. } | Kind::Owner => &mut namespaces,
                     // In a large company, some member has always just left. They cannot log in, and their owners can remove them.
-                    Kind::Member => continue,
+                    Kind::Member | Kind::Policy { .. } => continue,
                 };
                 if let Some(leaver) = leaver_name(view, &users, &item.account_key)? {
                     findings.add(&item.namespace, format!("{leaver} has lost their access, but {item}"));

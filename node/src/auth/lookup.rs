@@ -42,6 +42,14 @@ pub(super) fn leaver_name(view: &View, users: &BTreeSet<String>, key: &str) -> R
 }
 
 impl Access {
+    /// True if the person with this account key or name has lost their access. Reads only the local state.
+    pub(super) async fn has_left(&self, key: &str) -> Result<bool, metadata::Error> {
+        let Some(records) = self.records().filter(|_| !key.is_empty()) else { return Ok(false) };
+        let is_in_file = !key.contains(':') && self.is_in_file(key).await;
+        let users = BTreeSet::from_iter(is_in_file.then(|| key.to_owned()));
+        Ok(leaver_name(&records.metadata.view()?, &users, key)?.is_some())
+    }
+
     /// For the robot of a user who has a rate: that user and their rate. Otherwise they could escape it by creating robots.
     pub(crate) fn rate_of_holder<'a>(&self, caller: &'a Caller) -> Option<(&'a str, Rate)> {
         let robot = caller.robot()?;

@@ -3,6 +3,7 @@
 //!
 //! Callers come from `local_users`, `htpasswd`, `people`, `robots`, `workloads`, `stored_logins` and `token`; `access`
 //! chooses among them. `records` reads what the cluster's state says about access, and `steward` changes its policy.
+//! `intersection` keeps revocations in force after a restore and at a standby.
 //!
 //! Every way to log in ends in a `Caller`: a name and its groups. The form of a password decides who verifies it:
 //! robots, stored logins, the sources of workloads, local users, the password file, or else the directory.
@@ -24,6 +25,7 @@ mod foreign;
 mod grant;
 mod harbor_hash;
 mod htpasswd;
+pub(crate) mod intersection;
 mod left_behind;
 pub(crate) mod local_users;
 mod login;
@@ -57,7 +59,7 @@ pub(crate) use document::owners::allows_origin;
 pub use document::trust_rules;
 pub use grant::{Cache, Delete, Everything, Grant, Kind, Listing, Pull, Push, Right, Scan, Scope};
 pub use htpasswd::Htpasswd;
-pub(crate) use htpasswd::PasswordFile;
+pub(crate) use htpasswd::{PasswordFile, stamp_of};
 pub use login::{Login, Logins};
 pub(crate) use lookup::{ANONYMOUS, Lookup};
 pub(crate) use pattern::{covers, matches};

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     admission::Rate,
+    config::Config,
     metadata::{self, View},
 };
 use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};
@@ -103,6 +104,16 @@ impl Policy {
         Self::of(Rules::of_configuration(rules), 0, 0, false)
     }
 
+    /// The policy of a node's configuration.
+    pub(crate) fn configured(config: &Config) -> Self {
+        match &config.access.rules {
+            Some(rules) => Self::new(rules.clone()),
+            // These rules do not apply to external tokens, which name the permissions themselves.
+            None if config.has_users() => Self::authenticated(),
+            None => Self::open(),
+        }
+    }
+
     /// The policy of the cluster's log, with the documents of all namespaces. It shares the unchanged ones with that from `before`.
     pub(super) fn stored(view: &View, before: Option<&Self>, has_auth: bool) -> Result<Self, metadata::Error> {
         let mut policy = view.policy()?.unwrap_or_default();
@@ -136,7 +147,7 @@ impl Policy {
     /// No token has a role. Neither has the robot of a team, because the team can get its secret.
     pub(crate) fn role(&self, caller: &Caller) -> Role {
         let identity = Identity { name: caller.name(), ..caller.identity() };
-        if caller.claims().is_some() || caller.team().is_some() {
+        if caller.claims().is_some() || caller.team().is_some() || caller.may_only_pull() {
             Role::User
         } else if self.0.rules.is_admin(identity) {
             Role::Admin
@@ -155,7 +166,8 @@ impl Policy {
     /// True if the caller may pair another site with this one, or report what it uses. Both overrule retention, so a right in some
     /// repositories is only enough for a robot that an operator has created.
     pub(crate) fn may_act_for_site(&self, caller: &Caller, right: Right) -> bool {
-        let has_right_everywhere = || caller.claims().is_none() && self.patterns(caller, right).contains(ALL);
+        let has_right_everywhere =
+            || caller.claims().is_none() && !caller.may_only_pull() && self.patterns(caller, right).contains(ALL);
         caller.is_operators_robot() || self.role(caller) == Role::Admin || has_right_everywhere()
     }
 

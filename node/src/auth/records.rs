@@ -3,8 +3,8 @@
 //! Access is decided from the local state, before the barrier of a request. A node reads the version of the policy
 //! again after 50 ms. A request first waits for a barrier in two cases:
 //!
-//! - The node's last barrier is older than 900 ms, so the node may have been frozen and have old rules. This wait
-//!   happens once in each outage.
+//! - The node's last barrier is older than 900 ms, so it may have missed a revocation. The request continues only with
+//!   a leader, or once the node has found that no leader serves anywhere (`stores::outage`).
 //! - The local state lacks the credentials. Another node may just have issued them.
 
 use super::{NotVerified, Person, Policy};
@@ -23,13 +23,16 @@ use tracing::{debug, info};
 const FRESH: Duration = Duration::from_millis(50);
 /// Age of the last barrier from which a request waits for another one. A node that is well passes one sooner by itself.
 const BEHIND: Duration = Duration::from_millis(900);
-/// Longest wait for it: an election fits. The short one is for a cluster that has nothing to revoke yet.
-const BEHIND_WAIT: Duration = Duration::from_secs(2);
+/// Longest wait for it: the decision to serve without a leader fits. The short one is for a registry that is open to everybody.
+const BEHIND_WAIT: Duration = Duration::from_secs(20);
 const SHORT_WAIT: Duration = Duration::from_millis(250);
 /// Longest wait for a record that another node may know.
 const RECORD_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of requests that wait for such a record. Anybody can invent secrets, and without a leader the wait is long.
 const ASKING_MAX: usize = 512;
+
+const OUT_OF_TOUCH: NotVerified =
+    NotVerified::Source("this node cannot reach the cluster leader, so it cannot check permissions; try again later");
 
 /// Errors of requests about the policy, robots and logins.
 #[derive(Debug, thiserror::Error)]
@@ -162,18 +165,30 @@ impl Records {
         known.0.clone()
     }
 
-    /// Catches up if this node may have missed a change, for example because it was frozen. If that fails, requests go on with what
-    /// the node knows, and do not wait again until it has reached a leader.
-    pub(super) async fn confirm(&self) {
+    /// Catches up if this node may have missed a change, for example because it was frozen or is partitioned. Fails if a leader may
+    /// be serving elsewhere.
+    pub(super) async fn ensure_caught_up(&self) -> Result<(), NotVerified> {
         let age = self.metadata.fresh_age().unwrap_or(Duration::MAX);
-        if age < BEHIND || self.failed.lock().is_some_and(|at| at.elapsed() < age) {
-            return;
+        if age < BEHIND || self.metadata.degraded().is_some() {
+            return Ok(());
         }
-        let limit = if matches!(self.stored(), Stored::Nothing) { SHORT_WAIT } else { BEHIND_WAIT };
-        match self.metadata.barrier(Instant::now() + limit).await {
-            Ok(()) => drop(self.look()),
-            Err(_) => *self.failed.lock() = Some(Instant::now()),
+
+        let is_open = !self.has_auth && matches!(self.stored(), Stored::Nothing);
+        if !is_open {
+            self.metadata.await_newest_state(Instant::now() + BEHIND_WAIT).await.map_err(|_| OUT_OF_TOUCH)?;
+            self.look();
+            return Ok(());
         }
+
+        // An open registry has nothing to revoke, so it waits only once in each outage, for a first policy.
+        let has_waited = self.failed.lock().is_some_and(|at| at.elapsed() < age);
+        if !has_waited {
+            match self.metadata.barrier(Instant::now() + SHORT_WAIT).await {
+                Ok(()) => drop(self.look()),
+                Err(_) => *self.failed.lock() = Some(Instant::now()),
+            }
+        }
+        Ok(())
     }
 
     /// Finds a record for credentials. If this node lacks it, waits for all earlier changes, because another node may just have
@@ -236,7 +251,13 @@ impl Records {
         self.change_by(None, change).await
     }
 
-    /// The same for a change that the activity of a namespace shows.
+    /// For a command that finds its change already made. That may be a retry, which must not succeed while the metadata backup still
+    /// lacks the first attempt. An empty revocation waits for the backup like any other.
+    pub(super) async fn await_backup(&self) -> Result<(), Error> {
+        self.change(wire::RevokeLogins::default()).await.map(drop)
+    }
+
+    /// The same as [`Records::change`] for a change that the activity of a namespace shows.
     pub(super) async fn change_by<C: Change<Outcome = wire::Done>>(
         &self,
         actor: Option<wire::Actor>,

@@ -1,25 +1,24 @@
 //! Robots: accounts for machines, each with its own list of rights. The state has only the hashes of their secrets.
 //!
 //! This file verifies them. `manager` decides which robots a user may have, `changes` creates them, `problems` watches their
-//! secrets, `revived` ends those of leavers after a restore, and `imported` has those from Harbor.
+//! secrets, `leavers` ends those of people who have left, and `imported` has those from Harbor.
 
 mod changes;
 mod imported;
+mod leavers;
 mod manager;
 mod problems;
-mod revived;
 
 pub(super) use imported::CREATED_BY_HARBOR;
 pub use manager::Manager;
 pub(super) use manager::first_missing;
 pub(super) use problems::Findings;
-pub(crate) use revived::{Ended, WorkingSecrets};
 
 use super::{
-    Caller, NotVerified, Right,
+    Access, Caller, NotVerified, Right,
     password_checks::PasswordChecks,
     pattern::is_pattern,
-    records::{Error, Records, hash},
+    records::{Error, Records, hash, unavailable},
 };
 use crate::{
     clock,
@@ -33,6 +32,7 @@ use flotilla_proto::{
     wire::metadata as wire,
 };
 use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -65,6 +65,8 @@ pub struct Robot {
     pub(super) holder: Option<String>,
     /// Identifies the secret that it used.
     pub(super) stamp: String,
+    /// True if the person who received that secret has lost their access.
+    pub(super) may_only_pull: bool,
 }
 
 /// Rights on the repositories of a pattern.
@@ -108,18 +110,30 @@ pub(super) fn receiver(robot: &wire::Robot, secret: &wire::RobotSecret) -> wire:
 /// cluster is down, and the wall clock can be set back, so the earlier end counts.
 pub(super) fn time_left(secret: &wire::RobotSecret, mono: u64) -> Option<u64> {
     let by_mono = secret.until_mono.map(|until| until.saturating_sub(mono));
-    let by_wall = secret.until_wall.map(|until| until.saturating_sub(clock::wall_ms()));
+    let by_wall = wall_end(secret).map(|until| until.saturating_sub(clock::wall_ms()));
     by_mono.into_iter().chain(by_wall).min()
+}
+
+fn wall_end(secret: &wire::RobotSecret) -> Option<u64> {
+    secret.until_wall.into_iter().chain(secret.grace_until_wall).min()
 }
 
 /// The end of a secret by the wall clock.
 pub(super) fn end_of(secret: &wire::RobotSecret, mono: u64) -> Option<Time> {
-    let by_mono = (clock::wall_ms() + secret.until_mono?).saturating_sub(mono);
-    Some(Time(secret.until_wall.map_or(by_mono, |by_wall| by_wall.min(by_mono))))
+    let by_mono = secret.until_mono.map(|until| (clock::wall_ms() + until).saturating_sub(mono));
+    by_mono.into_iter().chain(wall_end(secret)).min().map(Time)
+}
+
+/// Ends a secret for good. Its hash changes, too: sites compare secrets without their ends, and a concurrent change of the robot
+/// must fail.
+pub(super) fn revoke(secret: &mut wire::RobotSecret) {
+    secret.hash = Sha256::digest(&secret.hash).to_vec().into();
+    secret.until_mono = Some(0);
+    secret.grace_until_wall = None;
 }
 
 /// Makes a secret end after `left_ms`, unless it ends earlier.
-fn end_after(secret: &mut wire::RobotSecret, left_ms: u64, cluster: &wire::Cluster) {
+pub(super) fn end_after(secret: &mut wire::RobotSecret, left_ms: u64, cluster: &wire::Cluster) {
     let earlier = |present: Option<u64>, now: u64| present.into_iter().chain([now.saturating_add(left_ms)]).min();
     secret.until_mono = earlier(secret.until_mono, cluster.mono);
     if cluster.feature_level >= SAFE_ACCESS_LEVEL {
@@ -189,17 +203,23 @@ impl Robot {
         self.team.is_some()
     }
 
+    /// The robot as a caller, whatever its secret.
     pub(super) fn of(name: &str, record: &wire::Robot, stamp: String) -> Caller {
+        Caller::Robot(Arc::new(Self::new(name, record, stamp)))
+    }
+
+    fn new(name: &str, record: &wire::Robot, stamp: String) -> Self {
         let receiver = record.secret.as_ref().and_then(|secret| secret.receiver.as_ref());
         let receiver = receiver.map(|receiver| &receiver.name).filter(|name| !name.is_empty());
-        Caller::Robot(Arc::new(Self {
+        Self {
             name: format!("{PREFIX}{name}"),
             allowed: Allowed::of(record),
             team: record.team.clone(),
             is_of_operator: is_of_operator(record),
             holder: (!is_of_operator(record)).then(|| receiver.unwrap_or(&record.created_by).clone()),
             stamp,
-        }))
+            may_only_pull: false,
+        }
     }
 }
 
@@ -209,9 +229,9 @@ impl Robots {
     }
 
     /// The robot with this name and secret.
-    pub(super) async fn verify(&self, name: &str, secret: &str) -> Result<Caller, NotVerified> {
+    pub(super) async fn verify(&self, access: &Access, name: &str, secret: &str) -> Result<Caller, NotVerified> {
         let hash = hash(secret);
-        self.find(|view| meant_name(view, name, &hash), |stored| stored == hash).await
+        self.find(access, |view| meant_name(view, name, &hash), |stored| stored == hash).await
     }
 
     /// The name of the robot as a caller, if it exists. The secret need not be right.
@@ -222,13 +242,14 @@ impl Robots {
     }
 
     /// The robot that got a token, if the secret that it used still works.
-    pub(super) async fn resume(&self, subject: &str, used: &str) -> Result<Caller, NotVerified> {
+    pub(super) async fn resume(&self, access: &Access, subject: &str, used: &str) -> Result<Caller, NotVerified> {
         let name = subject.strip_prefix(PREFIX).ok_or(NotVerified::Wrong)?;
-        self.find(|_| Ok(name.to_owned()), |stored| stamp(stored) == used).await
+        self.find(access, |_| Ok(name.to_owned()), |stored| stamp(stored) == used).await
     }
 
     async fn find(
         &self,
+        access: &Access,
         name: impl Fn(&View) -> Result<String, metadata::Error>,
         is_meant: impl Fn(&[u8]) -> bool,
     ) -> Result<Caller, NotVerified> {
@@ -247,7 +268,9 @@ impl Robots {
         if record.used_day < clock::wall_ms() / DAY_MS {
             self.used.lock().insert(name.clone());
         }
-        Ok(Robot::of(&name, &record, stamp(&secret.hash)))
+
+        let may_only_pull = access.has_left(&receiver(&record, &secret).account_key).await.map_err(unavailable)?;
+        Ok(Caller::Robot(Arc::new(Robot { may_only_pull, ..Robot::new(&name, &record, stamp(&secret.hash)) })))
     }
 
     /// Stores the day of use of some robots, at most once a day for each. Returns their number.

@@ -131,7 +131,10 @@ impl Steward<'_> {
         if let Some(Mistake { place, problem, fix }) = plan.mistakes.first() {
             return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
         }
-        let Some(mut record) = record else { return Ok(plan.into()) };
+        let Some(mut record) = record else {
+            self.records.await_backup().await?;
+            return Ok(plan.into());
+        };
 
         // The forecast of retention can take long, and owners may have added rules or webhooks meanwhile.
         record.suspensions = self.plan_suspensions(record.clone()).await?.suspensions;

@@ -58,7 +58,7 @@ impl Tickets {
         if ticket.len() > TOKEN_BYTES_MAX {
             return Err(NotVerified::Token(TokenError::Malformed));
         }
-        access.confirm().await;
+        access.ensure_caught_up().await?;
         let claims = self.0.verify(ticket).await.map_err(NotVerified::of_token)?;
         let blob = claims.access.iter().find(|resource| resource.kind == BLOB && resource.name == digest.to_string());
         if blob.ok_or(NotVerified::Wrong)?.actions == [GUEST] {

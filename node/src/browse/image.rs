@@ -70,6 +70,7 @@ impl Browser {
         if let Some(shown) = image.content.as_ref().and_then(|content| content.digest.parse().ok()) {
             image.trust = self.registry.trust().details(grant, shown).await?;
         }
+        self.hide_quarantined_content(grant, &mut image)?;
         image.state = self.state(grant, &image.digest, image.tag.as_deref()).await?;
         let states =
             try_join_all(image.platforms.iter().map(|platform| self.state(grant, &platform.digest, None))).await?;
@@ -82,6 +83,21 @@ impl Browser {
             former.state = state;
         }
         Ok(image)
+    }
+
+    /// An image may be in `blocked` for a secret in its configuration or its layers, and whoever knows their digests can download them.
+    fn hide_quarantined_content(&self, grant: &Grant<Pull>, image: &mut Image) -> Result<(), Error> {
+        let is_quarantined = |digest: &str| {
+            digest.parse().map_or(Ok(false), |digest| self.registry.trust().is_quarantined(grant, digest))
+        };
+        if is_quarantined(&image.digest)? {
+            image.annotations.clear();
+        }
+        if is_quarantined(image.content.as_ref().map_or(&image.digest, |content| &content.digest))? {
+            image.content = None;
+            image.attached.clear();
+        }
+        Ok(())
     }
 }
 

@@ -20,7 +20,7 @@ use crate::{
         archive::{
             drill::{self, Drill, drill},
             format::Place,
-            history::load_from_either,
+            history::{self, Newest, load_from_either},
             last_drill::Verdict,
             lineage::{Continuation, Lineage},
             read::{Archive, Moment, Point},
@@ -33,7 +33,6 @@ use crate::{
         secondary::ensure_unused,
     },
 };
-use access::Later;
 use anyhow::{Context, ensure};
 use choice::{History, choose_history};
 use flotilla_client::{progress::Done, words};
@@ -83,6 +82,8 @@ pub struct Options {
     pub second: bool,
     /// Restore a moment although some of its images lack blobs.
     pub accept_loss: bool,
+    /// Restore all access of that moment, including what was revoked later.
+    pub undo_revocations: bool,
     /// Write the result of a drill of the last moment to the store, so that the cluster shows it in its status.
     pub record: bool,
 }
@@ -178,10 +179,18 @@ pub async fn restore_with(
         // The second store cannot be read now, so the conflict is still open.
         role.unchecked = Some(Unchecked::Conflict);
     }
-    let later = match &wanted.at {
-        Some(_) => Some(Later::read(config, &archived_in, archive_owner.as_ref(), &source).await),
-        None => None,
-    };
+    // The backups that may know later revocations than the restored moment.
+    let mut later_backups = Vec::new();
+    if !wanted.is_latest() || source.was_chosen() {
+        let owner = archive_owner.as_ref().map(Place::from);
+        later_backups.push((&archived_in, access::last_to_revoke(&archived_in, owner, &source.archive.place).await?));
+    }
+    if let Some(owner) = owner.as_ref().filter(|owner| options.second && !is_second_newer && !owner.role.is_copy()) {
+        let first = Archive::open(&blobs, owner.into()).await?;
+        if !matches!(history::newest(&first, &stores_without_metadata(config).await?).await?, Newest::Second { .. }) {
+            later_backups.push((&blobs, owner.into()));
+        }
+    }
     let kind = ownership::kind_of(config);
     let successor = Successor::announce_as(&*blobs, &source, &loaded, owner.as_ref(), kind, role).await?;
     let ours = successor.marker();
@@ -197,9 +206,13 @@ pub async fn restore_with(
         }
         let (reached, mut notes) = (loaded.reached, loaded.notes.clone());
         notes.extend(refusal);
-        if let Some(later) = later {
-            notes.extend(later.carry_over(&loaded.state)?);
+        let mut report = access::Report::default();
+        for (store, place) in later_backups.into_iter().filter(|_| !options.undo_revocations) {
+            source.progress.set("looking for later revocations", Done::Unknown);
+            access::keep_revocations(config, &loaded.state, store, place, &mut report).await?;
         }
+        notes.extend(report.warnings);
+        let access = access::describe(config, &loaded.state.view()?, &report.withheld)?;
         let aside = vacant.make_room()?.map(|folder| {
             format!(
                 "The earlier metadata of this node is in {}; keep it until you have checked the last pushes.",
@@ -211,9 +224,9 @@ pub async fn restore_with(
         let state = state.with_context(|| {
             format!("the restore is not complete: run it again. {}", aside.clone().unwrap_or_default())
         })?;
-        anyhow::Ok((state, reached, notes, aside.map(|aside| aside + "\n").unwrap_or_default()))
+        anyhow::Ok((state, reached, notes, aside.map(|aside| aside + "\n").unwrap_or_default() + &access))
     };
-    let (state, reached, mut notes, aside) = ownership::while_answering(&*blobs, &ours, finish).await?;
+    let (state, reached, mut notes, summary) = ownership::while_answering(&*blobs, &ours, finish).await?;
     if config.http.tls.as_ref().is_some_and(|tls| matches!(tls.certificate, ServerCertificate::Ordered(_))) {
         notes.push(NO_CERTIFICATE.to_owned());
     }
@@ -225,12 +238,11 @@ pub async fn restore_with(
         // After a switch, that is not the store in `backup.store`.
         notes.push(format!("the metadata is that of the second store, {}", archived_in.describe()));
     }
-    let access = access::describe(config, &state.view()?)?;
     vacant.fill(state).await?;
     let second = if options.second { " --second" } else { "" };
     let (old, new) = (&source.archive.place.cluster_id, &ours.cluster_id);
     Ok(format!(
-        "{}{}{purged}{aside}{access}Restored cluster {old} up to {reached}. It is now cluster {new}, which owns the blob store. Next:\n\
+        "{}{}{purged}{summary}Restored cluster {old} up to {reached}. It is now cluster {new}, which owns the blob store. Next:\n\
          1. Start this node and wait until it is ready.\n\
          2. Start the other nodes. Run `flotillactl store yield` on each that still has its old metadata. They join by themselves.\n\
          3. Run `flotillactl verify`, and check your images. To restore another moment instead, stop the nodes, and run \

@@ -298,6 +298,7 @@ fn outage(error: &Error) -> Option<&'static str> {
         Error::Registry(registry::Error::Metadata(metadata::Error::NoQuorum(_))) => {
             Some("this request needs the cluster leader, but no leader is reachable; try again later")
         }
+        Error::Registry(registry::Error::Metadata(metadata::Error::NotBackedUp)) => Some(metadata::backup::MISSING),
         Error::Registry(registry::Error::Metadata(metadata::Error::HeldBack)) => Some(
             "the registry rejects writes until this node has reached its storage; try again later, or ask an operator",
         ),
@@ -336,6 +337,7 @@ fn answer(error: &registry::Error) -> (StatusCode, ErrorCode) {
             // Another node may succeed, or this one later.
             metadata::Error::NoQuorum(_)
             | metadata::Error::HeldBack
+            | metadata::Error::NotBackedUp
             | metadata::Error::Overloaded
             | metadata::Error::Refused(_)
             | metadata::Error::Storage(_)

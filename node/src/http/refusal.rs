@@ -111,6 +111,11 @@ impl RefusedRequest<'_> {
         };
 
         let name = flotilla_client::text::visible(name);
+        if *right != Right::Pull && self.caller.is_some_and(Caller::may_only_pull) {
+            return format!(
+                "{name} may not {action}: the person who received this secret has lost their access, so rotate it"
+            );
+        }
         if self.front.access().lacks_rules() {
             return format!("{name} may not {action}: an operator must first set access.rules, or apply a policy");
         }

@@ -148,7 +148,7 @@ async fn begin_login(front: &Front, caller: Caller, who: &Who) -> Result<(Caller
 async fn resume_login(front: &Front, form: Query<'_>, who: &Who) -> Result<Caller, Error> {
     let is_refresh = form.get("grant_type").is_some_and(|kind| kind == "refresh_token");
     let logins = front.access().logins().filter(|_| is_refresh).ok_or(OTHER_METHOD)?;
-    front.access().confirm().await;
+    front.access().ensure_caught_up().await?;
     let verified = logins.verify(&form.get("refresh_token").unwrap_or_default()).await;
     let caller = verified.inspect_err(|_| who.claims_to_be(None))?;
     who.has_login(caller.login());

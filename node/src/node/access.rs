@@ -51,12 +51,7 @@ pub(super) fn open(
     let passwords = config.htpasswd.as_ref().zip(users);
     let passwords = passwords.map(|(config, users)| Passwords { realm: config.realm.clone(), users: Box::new(users) });
     let tokens = config.token.as_ref().zip(keys).map(|(config, keys)| tokens(config, keys));
-    let policy = match &config.access.rules {
-        Some(rules) => Policy::new(rules.clone()),
-        // These rules do not apply to external tokens, which name the permissions themselves.
-        None if config.has_users() => Policy::authenticated(),
-        None => Policy::open(),
-    };
+    let policy = Policy::configured(config);
     let workloads = Workloads::open(&config.workloads).context("auth.workloads")?;
     lifecycle.spawn(lifecycle.draining().clone().run_until_cancelled_owned(workloads.watch()));
     let people = People::open(config)?;

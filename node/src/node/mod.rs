@@ -271,7 +271,8 @@ impl Node {
         running.archiver = archive::open(&self.config, &self.raft, self.stores.clone(), backup_metrics)?;
         self.say(Readiness::Ready);
         self.start_workers(settings_of_gc, gc_metrics);
-        self.supervisor.run(Dispatcher::new(self.raft.clone(), self.webhook_sender()?), Dispatcher::INTERVAL);
+        self.supervisor
+            .run(Dispatcher::new(self.raft.clone(), self.access.clone(), self.webhook_sender()?), Dispatcher::INTERVAL);
         self.run_remotes(settings_of_events);
         if let Some(archiver) = &running.archiver {
             archive::run(archiver, &mut running.services, &self.supervisor);

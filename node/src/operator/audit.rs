@@ -332,6 +332,7 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         Ask::SetNamespaceQuota(asked) => ("quota", of_namespace(&asked.namespace, &[], Some(&asked.quota))),
         Ask::AddWebhook(asked) => ("create", of_webhook(repository(&asked.namespace), &asked.name)),
         Ask::AddHarborWebhook(asked) => ("create", of_webhook(repository(&asked.namespace), &asked.name)),
+        Ask::ConfirmWebhook(asked) => ("confirm", of_webhook(repository(&asked.namespace), &asked.name)),
         Ask::DeleteWebhook(asked) => ("delete", of_webhook(repository(&asked.namespace), &asked.name)),
         Ask::TestWebhook(asked) => ("test", of_webhook(repository(&asked.namespace), &asked.name)),
         Ask::SetDescription(asked) => (

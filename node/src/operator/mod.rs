@@ -61,7 +61,7 @@ use crate::{
     auth::Access,
     events::namespace as webhooks,
     lifecycle::Lifecycle,
-    metadata::{self, MetadataStore, RequestInfo},
+    metadata::{self, MetadataStore, RequestInfo, backup},
     proxy::Proxy,
     raft::{self, RaftStore},
     registry::broken,
@@ -95,8 +95,8 @@ use flotilla_proto::{
         },
         load::GetLoad,
         namespaces::{
-            AddHarborWebhook, AddWebhook, ApplyNamespace, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces,
-            ListWebhooks, TestWebhook,
+            AddHarborWebhook, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace,
+            ListNamespaces, ListWebhooks, TestWebhook,
         },
         overview::{DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers, SearchActivity},
         own_access::GetOwnAccess,
@@ -284,16 +284,24 @@ impl Operators {
         let is_from_user = matches!(from, Sender::User(_));
         let this = self.clone();
         let work = Box::pin(async move {
-            let answered = this.lifecycle.draining().run_until_cancelled(this.run(&from, ask.clone())).await;
+            let answered = this
+                .lifecycle
+                .draining()
+                .run_until_cancelled(backup::fail_if_missing(this.run(&from, ask.clone())))
+                .await;
             let answered = answered.unwrap_or_else(|| Err(metadata::Error::Stopping.into()));
-            let status = answered.as_ref().map_or_else(status_of, |_| StatusCode::OK);
+            let is_in_effect =
+                |error: &anyhow::Error| matches!(error.downcast_ref(), Some(metadata::Error::NotBackedUp));
+            let status = answered.as_ref().err().filter(|error| !is_in_effect(error)).map_or(StatusCode::OK, status_of);
             if let Some(audit) = &this.audit
                 && let Some(line) = audit::line(&from, &ask, status.as_u16())
             {
                 audit.write(line).await;
             }
             drop(place);
-            answered
+
+            // A retry would not help, so this is no temporary failure.
+            answered.map_err(|error| if is_in_effect(&error) { Refused(error.to_string()).into() } else { error })
         });
 
         let answer = {
@@ -343,11 +351,12 @@ impl Operators {
             Ask::GetActivity(GetActivity { namespace, cursor }) => {
                 reply::<GetActivity>(desk.activity(SearchActivity { namespace, cursor, ..Default::default() }).await?)
             }
-            Ask::ListWebhooks(asked) => reply::<ListWebhooks>(desk.webhooks(&asked.namespace).await?),
+            Ask::ListWebhooks(asked) => reply::<ListWebhooks>(desk.webhooks(&self.access, &asked.namespace).await?),
             Ask::AddWebhook(asked) => self.add_webhook(&desk, asked, None).await.and_then(reply::<AddWebhook>),
             Ask::AddHarborWebhook(asked) => {
                 self.add_harbor_webhook(&desk, asked).await.and_then(reply::<AddHarborWebhook>)
             }
+            Ask::ConfirmWebhook(asked) => desk.confirm_webhook(asked).await.and_then(reply::<ConfirmWebhook>),
             Ask::DeleteWebhook(asked) => desk.delete_webhook(asked).await.and_then(reply::<DeleteWebhook>),
             Ask::TestWebhook(asked) => reply::<TestWebhook>(
                 desk.test_webhook(asked, self.webhook_sender.get().context("the node is starting")?).await?,

@@ -12,8 +12,8 @@ use flotilla_proto::{
         Refused,
         access::Plan,
         namespaces::{
-            Activity, AddHarborWebhook, AddWebhook, ApplyNamespace, DeleteWebhook, Delivery, EVENTS, Entry,
-            HarborFormat, PlanNamespace, TestWebhook, Webhook, namespace_of,
+            Activity, AddHarborWebhook, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, Delivery, EVENTS,
+            Entry, HarborFormat, PlanNamespace, TestWebhook, Webhook, namespace_of,
         },
         overview::SearchActivity,
     },
@@ -152,7 +152,7 @@ impl Desk {
         Ok(activity)
     }
 
-    pub(super) async fn webhooks(&self, namespace: &str) -> Result<Vec<Webhook>> {
+    pub(super) async fn webhooks(&self, access: &crate::auth::Access, namespace: &str) -> Result<Vec<Webhook>> {
         let view = self.view().await?;
         let hosts = webhooks::allowed_hosts(&view)?;
         let suspended = suspension::explain(&view, namespace)?;
@@ -167,12 +167,33 @@ impl Desk {
                 name,
                 origin: target.origin,
                 added_by: target.added_by,
+                paused: false,
                 chat: target.chat,
                 events: target.events,
                 deliveries: record.deliveries.into_iter().map(delivery).collect(),
             }
         };
-        Ok(view.webhooks(Some(checked(namespace)?))?.into_iter().map(describe).collect())
+        let mut all: Vec<Webhook> = view.webhooks(Some(checked(namespace)?))?.into_iter().map(describe).collect();
+        drop(view);
+
+        for webhook in &mut all {
+            webhook.paused = access.pauses_webhooks_of(&webhook.added_by).await?;
+            if webhook.paused && webhook.problem.is_none() {
+                webhook.problem =
+                    Some("the user who added it has lost their access, and no owner has confirmed it".to_owned());
+            }
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn confirm_webhook(&self, ConfirmWebhook { namespace, name }: ConfirmWebhook) -> Result<()> {
+        let target = wire::WebhookTarget { added_by: self.who(), ..target_of(&self.view().await?, &namespace, &name)? };
+        let command = wire::SetWebhook { namespace, name, expected_id: target.id.clone(), target: Some(target) };
+        ensure!(
+            self.change(command).await?.count > 0,
+            Refused("somebody else has just changed this webhook".to_owned())
+        );
+        Ok(())
     }
 
     pub(super) async fn add_webhook(&self, asked: AddWebhook, format: Option<wire::HarborFormat>) -> Result<()> {

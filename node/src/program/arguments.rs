@@ -103,6 +103,10 @@ pub(crate) enum Command {
         /// Restore even if some images are missing blobs; push those images again to repair them
         #[arg(long, conflicts_with_all = ["list", "drill"])]
         accept_loss: bool,
+        /// Also restore the access that was removed after the restore point: deleted robot accounts, old secrets and
+        /// passwords, members, rules and blocks
+        #[arg(long, conflicts_with_all = ["list", "drill"])]
+        undo_revocations: bool,
         /// Move the existing metadata to a subdirectory of the data directory and keep it there
         #[arg(long, conflicts_with_all = ["list", "drill"])]
         set_aside: bool,

@@ -75,11 +75,12 @@ pub fn main(commit: &str) -> ExitCode {
             no_record,
             second,
             accept_loss,
+            undo_revocations,
             set_aside,
             force,
             config,
         } => {
-            let options = command::Options { second, accept_loss, record: !no_record };
+            let options = command::Options { second, accept_loss, undo_revocations, record: !no_record };
             let allowed = command::Allowed { force, set_aside };
             let wanted = command::Wanted { at, cluster };
             match drill {

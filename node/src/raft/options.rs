@@ -37,6 +37,8 @@ pub struct Options {
     pub upgrade_needs_policy: bool,
     /// True if clients get the answer to a change only when the archive has it (`backup.sync`).
     pub await_archive: bool,
+    /// True if the metadata backup is enabled. Revocations then wait for it.
+    pub has_archive: bool,
     /// Connections to other nodes.
     pub link: Link,
     /// Threads for Raft, for the state, and for work that blocks.
@@ -60,6 +62,7 @@ impl Default for Options {
             upgrade_new: true,
             upgrade_needs_policy: false,
             await_archive: false,
+            has_archive: false,
             link: Link::default(),
             threads: Threads::default(),
         }
@@ -73,6 +76,7 @@ impl Options {
         Self {
             tick: config.gc.tick(),
             await_archive,
+            has_archive: config.backup.is_some(),
             upgrade_needs_policy: config.users_need_rules(),
             ..Self::default()
         }

@@ -9,10 +9,7 @@ use crate::{
 };
 use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
-
-/// Time between two looks of a waiting read at the node's decision to serve without a leader.
-const POLL: Duration = Duration::from_millis(100);
+use tokio::time::Instant;
 
 /// A value that was read, and how old it may be.
 #[derive(Clone, Debug)]
@@ -86,19 +83,7 @@ impl Registry {
         };
         let policy = || metadata.view()?.cluster().map(versions);
         let checked_by = policy()?;
-        let decided = async {
-            loop {
-                match metadata.degraded() {
-                    Some(degraded) => return degraded,
-                    None => sleep(POLL).await,
-                }
-            }
-        };
-        let degraded = tokio::select! {
-            biased;
-            degraded = decided => degraded,
-            passed = metadata.barrier(deadline) => return Ok(passed.map(|()| None)?),
-        };
+        let Some(degraded) = metadata.await_newest_state(deadline).await? else { return Ok(None) };
         if read == Read::Strict || read == Read::Mutable && !degraded.serves_tags {
             return Err(no_leader("tags and lists need a leader"));
         }

@@ -1,13 +1,19 @@
 //! The copy of the policy, the documents, the robots and the blocks to a standby. It replaces all of them, so it waits
-//! for an operator if that could let somebody back in. New blocks and bound names never wait.
+//! for an operator if that could let somebody back in. Bound names and `removals` never wait.
 //!
 //! The rule's pairing stores a hash of what the last copy left at the standby. If the standby now has another hash, it
 //! has changes of its own, and the next copy waits. A standby that was only restored to an older state is an exception.
 
+mod removals;
+
 use super::{link::Course, local::failed};
-use crate::sites::{access_hash, drop_level_6_fields, has_extended_patterns};
+use crate::{
+    clock,
+    sites::{access_hash, drop_level_6_fields, has_extended_patterns},
+};
 use bytes::Bytes;
 use flotilla_client::transfer::Error;
+use flotilla_proto::metadata::REVOCATION_LEVEL;
 use flotilla_proto::wire::{
     metadata as wire,
     site::{self, AccessCopy, request::Kind},
@@ -103,8 +109,12 @@ impl Course {
 
     /// Records the clusters of the last copy, and the state that it has left at the standby.
     pub(super) async fn note_access(&self, from: &str, to: &str, hash: &Bytes) -> Result<(), Error> {
-        let change = |own: &mut wire::Pairing, _: &wire::Cluster| {
+        let change = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
             if own.epoch == self.pairings.own.epoch {
+                let is_news = own.access_hash != hash || own.access_to != to || own.access_synced_wall == 0;
+                if is_news && to != INCOMPLETE && cluster.feature_level >= REVOCATION_LEVEL {
+                    own.access_synced_wall = clock::wall_ms();
+                }
                 from.clone_into(&mut own.access_from);
                 to.clone_into(&mut own.access_to);
                 own.access_hash = hash.clone();
@@ -125,7 +135,11 @@ impl Course {
         let conflict = obstacle(&last, &home, &standby).filter(|_| !is_confirmed);
         if let Some(reason) = lacks_patterns.or(conflict) {
             let reason = explain(reason, &home, &standby);
-            if let Some(copy) = additions(home, standby) {
+            if let Some(copy) = additions(home.clone(), standby) {
+                target.ask::<()>(Kind::PutAccess(copy)).await?;
+            }
+            let standby: AccessCopy = target.ask(Kind::GetAccess(self.get_access())).await?;
+            if let Some(copy) = removals::apply(&home, standby, last.access_synced_wall) {
                 target.ask::<()>(Kind::PutAccess(copy)).await?;
             }
             return Ok(Some(reason));

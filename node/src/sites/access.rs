@@ -65,8 +65,14 @@ fn essence(robot: &wire::Robot) -> wire::Robot {
     for secret in robot.secret.iter_mut().chain(&mut robot.former) {
         secret.until_mono = None;
         secret.until_wall = None;
+        secret.grace_until_wall = None;
     }
     robot
+}
+
+/// The same with the ends of its secrets by the wall clock, which a held copy may have shortened.
+fn essence_with_ends(robot: &wire::Robot) -> (wire::Robot, Vec<Option<u64>>) {
+    (essence(robot), robot.secret.iter().chain(&robot.former).map(|secret| secret.until_wall).collect())
 }
 
 fn is_account(robot: &str, account: &str) -> bool {
@@ -159,8 +165,12 @@ impl Sites {
             policy.retention_matches_digest_tags &= level >= CONTENT_LEVEL;
             policy.applied_with_auth = policy.applied_with_auth.filter(|_| level >= SAFE_ACCESS_LEVEL);
         }
-        for robot in home.robots.iter_mut().flat_map(|named| &mut named.robot).filter(|_| level < SAFE_ACCESS_LEVEL) {
-            robot.secret.iter_mut().chain(&mut robot.former).for_each(|secret| secret.until_wall = None);
+        for robot in home.robots.iter_mut().flat_map(|named| &mut named.robot) {
+            for secret in robot.secret.iter_mut().chain(&mut robot.former) {
+                secret.until_wall = secret.until_wall.filter(|_| level >= SAFE_ACCESS_LEVEL);
+                // No copy follows when the home cancels a grace period. One does when it revokes the secret.
+                secret.grace_until_wall = None;
+            }
         }
 
         let policy = home.policy.ok_or_else(|| Error::Conflict("the home has no policy".to_owned()))?;
@@ -279,7 +289,7 @@ impl Sites {
         let home = by_name(home);
         for name in present.keys().chain(home.keys()).collect::<BTreeSet<_>>() {
             let mut robot = home.get(name).cloned();
-            if robot.as_ref().map(essence) == present.get(name).map(essence) {
+            if robot.as_ref().map(essence_with_ends) == present.get(name).map(essence_with_ends) {
                 continue;
             }
             for secret in robot.iter_mut().flat_map(|robot| robot.secret.iter_mut().chain(&mut robot.former)) {

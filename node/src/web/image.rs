@@ -60,6 +60,8 @@ pub fn page(frame: &Frame, image: &Image) -> Markup {
                     } @else if kind == "image" {
                         p.card.text { "The image config is missing, invalid or larger than 1 MiB, or the blob store is unreachable." }
                     }
+                } @else if image.is_quarantined() {
+                    p.card.text { "The layers and the configuration are hidden while this digest is blocked." }
                 } @else {
                     p.card.text { "The manifest for this platform is missing or cannot be displayed." }
                 }

@@ -209,7 +209,7 @@ pub fn secret(frame: &Frame, credentials: &Credentials) -> Markup {
 
 /// The same with warnings about the robot's patterns.
 pub(crate) fn secret_with_warnings(frame: &Frame, credentials: &Credentials, warnings: &[String]) -> Markup {
-    let Credentials { robot, secret } = credentials;
+    let Credentials { robot, secret, warning } = credentials;
     let title = format!("Secret for {}", robot.name);
     let content = html! {
         div.card.question {
@@ -219,7 +219,7 @@ pub(crate) fn secret_with_warnings(frame: &Frame, credentials: &Credentials, war
             p { "Use it as the password for:" }
             (command(&format!("docker login -u {} {}", shell_word(&robot.name), shell_word(&frame.host))))
             @if let Some(end) = robot.expires { p.soft { "The secret expires in " (until(end)) "." } }
-            @for warning in warnings { p.note.warn { (super::sentences::message(warning)) } }
+            @for warning in warning.iter().chain(warnings) { p.note.warn { (super::sentences::message(warning)) } }
             p { a href=(frame.path(PATH)) { "Back to robot accounts" } }
         }
     };

@@ -1,4 +1,4 @@
-//! Frees the places of ended logins, and looks for robots and leavers that need an operator.
+//! Frees the places of ended logins, ends the secrets of people who have left, and looks for robots and leavers that need an operator.
 
 use super::{Report, Worker};
 use crate::{auth::Access, metadata::MetadataStore};
@@ -53,6 +53,8 @@ impl Worker for Credentials {
         let mut report = Report::default();
         let Some((robots, logins)) = self.access.robots().zip(self.access.logins()) else { return Ok(report) };
         if self.passes >= self.next_search {
+            report.done +=
+                stop.run_until_cancelled(robots.follow_leavers(&self.access)).await.transpose()?.unwrap_or(0);
             let leavers = self.access.leaver_problems().await?;
             // `status` cuts off a long list, so the leavers come first.
             let of_robots = [leavers.secrets, robots.problems(&self.access).await?].concat();

@@ -283,6 +283,9 @@ pub struct Credentials {
     pub robot: Robot,
     /// Its password.
     pub secret: String,
+    /// Set if a rotation is in effect, but has not reached the metadata backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// Asks for logins.

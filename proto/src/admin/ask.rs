@@ -18,8 +18,8 @@ use super::keeping::{
 };
 use super::load::{GetLoad, Load};
 use super::namespaces::{
-    self, AddHarborWebhook, AddWebhook, ApplyNamespace, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces,
-    ListWebhooks, PlanNamespace, TestWebhook,
+    self, AddHarborWebhook, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace,
+    ListNamespaces, ListWebhooks, PlanNamespace, TestWebhook,
 };
 use super::operations::{Need, Operation, Subject as _};
 use super::overview::{self, DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers, SearchActivity};
@@ -188,6 +188,7 @@ asks! {
     GetActivity => namespaces::Activity, reads, [OwnNamespace(namespace)];
     ListWebhooks => Vec<namespaces::Webhook>, reads, [OwnNamespace(namespace)];
     AddWebhook => (), changes, [OwnNamespace(namespace)];
+    ConfirmWebhook => (), changes, [OwnNamespace(namespace)];
     DeleteWebhook => (), changes, [OwnNamespace(namespace)];
     TestWebhook => namespaces::Delivery, changes, [OwnNamespace(namespace)];
     TagImage => String, changes, [Pull(from), Push(to)];

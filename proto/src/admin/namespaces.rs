@@ -223,6 +223,17 @@ pub struct DeleteWebhook {
     pub name: String,
 }
 
+/// Makes the caller responsible for a webhook. That resumes one which is paused because the user who added it has lost their access.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ConfirmWebhook {
+    /// Name of the namespace.
+    pub namespace: String,
+    /// Name of the webhook.
+    pub name: String,
+}
+
 /// Sends a test message to a webhook.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -242,8 +253,11 @@ pub struct Webhook {
     pub name: String,
     /// Scheme, host and port of its receiver.
     pub origin: String,
-    /// The user who has added it.
+    /// The user who has added it, or confirmed it last.
     pub added_by: String,
+    /// True if that user has lost their access. It then sends nothing until an owner confirms it.
+    #[serde(default)]
+    pub paused: bool,
     /// True if it sends chat messages.
     pub chat: bool,
     /// Set if it sends the events of Harbor.

@@ -108,6 +108,9 @@ pub struct UserCredentials {
     pub user: User,
     /// The password, if it was generated. It is not shown again.
     pub password: Option<Password>,
+    /// Set if a reset is in effect, but has not reached the metadata backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The result of an import.

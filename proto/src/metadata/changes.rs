@@ -58,6 +58,25 @@ pub trait Change: Send + 'static {
     fn outcome(outcome: outcome::Kind) -> Result<Self::Outcome, outcome::Kind>;
 }
 
+impl command::Kind {
+    /// True if the command may remove access. It then waits for the metadata backup, whatever `backup.sync` says, because a restore
+    /// and a node that was down learn of it only from there. Without the state, only additions can be ruled out.
+    pub fn may_revoke(&self) -> bool {
+        match self {
+            Self::SetPolicy(_) | Self::UpdateRobot(_) | Self::ReleaseNames(_) => true,
+            Self::RevokeLogins(_) | Self::EndLogin(_) => true,
+            Self::SetRobot(command) => !command.expected.is_empty(),
+            Self::SetUsers(command) => command.changes.iter().any(|change| !change.expected_hash.is_empty()),
+            Self::BlockAccount(command) => command.block.is_some(),
+            Self::SetWebhook(command) => command.target.is_none(),
+            Self::SetNamespace(command) => {
+                command.document.as_ref().is_some_and(|document| document.version > 1 || document.trust.is_some())
+            }
+            _ => false,
+        }
+    }
+}
+
 /// A command with a `Guard`, which may forbid it.
 pub struct Guarded<C>(pub C);
 

@@ -203,6 +203,9 @@ pub const CONTENT_LEVEL: u32 = 8;
 /// Feature level from which users of other sources than a password file need a rule, a policy records if users could log in,
 /// secrets also end by the wall clock, and apply compares the names of new users.
 pub const SAFE_ACCESS_LEVEL: u32 = 8;
+/// Feature level from which the secrets of people who have left get an end, a webhook can be confirmed, and a held standby applies
+/// removals.
+pub const REVOCATION_LEVEL: u32 = 8;
 /// The levels of earlier releases, in which all users have full access without rules. A new cluster goes from level 1 straight to
 /// the newest one.
 pub const FULL_ACCESS_LEVELS: std::ops::Range<u32> = 2..SAFE_ACCESS_LEVEL;

@@ -5,6 +5,7 @@ mod defaults;
 mod issuers;
 mod nodes;
 pub mod people;
+mod revocations;
 mod tools;
 pub mod users;
 

@@ -108,11 +108,9 @@ async fn a_node_without_a_volume_keeps_all_and_a_restore_ends_the_logins() {
     node.ask(&["robot", "delete", "ci-pay"]).await;
     apply(node, "rules: []").await;
     cluster.nodes[0].stop().await.unwrap();
-    let (code, said) = cluster.nodes[0].command("restore", &["--set-aside", "--at", &moment]).await;
-    assert!(
-        code == 0 && said.contains("Version 1 of the policy") && said.contains("\n  ci-pay  pay/**:pull,push\n"),
-        "{said}"
-    );
+    let (code, said) =
+        cluster.nodes[0].command("restore", &["--set-aside", "--undo-revocations", "--at", &moment]).await;
+    assert!(code == 0 && said.contains("Version 1 of the policy"), "{said}");
     cluster.restart(0).await.unwrap();
     let node = &cluster.nodes[0];
     assert!(may_pull(node, &secret).await && may_pull(node, &job).await);

@@ -11,6 +11,7 @@ mod moves;
 mod overlaps;
 mod random;
 mod restores;
+mod revocations;
 mod verify;
 
 use crate::clients::check_tag;

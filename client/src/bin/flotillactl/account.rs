@@ -29,7 +29,8 @@ pub(crate) enum Account {
     },
     /// Block an account on all nodes and revoke its login sessions
     ///
-    /// Also lists the robot account secrets issued to the user. They remain valid unless you pass --secrets.
+    /// Also lists the robot account secrets issued to the user. From now on they can only pull, and after seven days they are
+    /// revoked. The webhooks that the user has added are paused.
     #[command(after_help = "flotillactl account block ldap:ann --reason HR-1234")]
     Block {
         /// Account name or ID
@@ -37,7 +38,7 @@ pub(crate) enum Account {
         /// Reason for the block, shown to other operators
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
-        /// Also revoke the robot account secrets issued to the user; jobs that use them fail until they get new secrets
+        /// Revoke the robot account secrets issued to the user immediately; jobs that use them fail until they get new secrets
         #[arg(long)]
         secrets: bool,
         /// Block the name even if it has never logged in and no identity source recognizes it
@@ -86,19 +87,9 @@ pub(crate) async fn run(node: &Node, command: Account) -> anyhow::Result<()> {
             })
         }
         Account::Release { name } => {
-            // Afterwards, the name no longer leads to the account. `ldap:*` is none, and `release` reports a wrong name.
-            let mut show = ShowAccount::default();
-            show.account.clone_from(&name);
-            let left_behind = connection.ask(show).await.map(|details| details.left_behind).unwrap_or_default();
-
-            let request = ReleaseName { name };
-            let released = connection.ask(request).await?;
-            node.show(&json!({ "released": released, "left_behind": left_behind }), |_| {
-                output::line(&format!("released {}", count(released, "name")))?;
-                output::lines("warning: ", &left_behind)?;
-                output::line(
-                    "The next account with a released name gets the rights that the policy and the documents of namespaces give to that name, even if its former holder is blocked.",
-                )
+            let released = connection.ask(ReleaseName { name }).await?;
+            node.show(&json!({ "released": released }), |_| {
+                output::line(&format!("released {}", count(released, "name")))
             })
         }
     }
@@ -158,7 +149,7 @@ pub(crate) fn blocked(details: &Details) -> anyhow::Result<()> {
     if details.secrets.iter().any(|secret| !secret.expired) {
         output::line("")?;
         output::line(
-            "The person may still know these secrets. Replace them with `flotillactl robot rotate` and a short --overlap, or end them with `flotillactl account block NAME --secrets`.",
+            "The person may still know these secrets, so they can only pull from now on. Replace them with `flotillactl robot rotate`, or end them now with `flotillactl account block NAME --secrets`.",
         )?;
     }
     Ok(())

@@ -87,7 +87,11 @@ fn print(image: &Image) -> anyhow::Result<()> {
         image.attached.iter().map(|item| format!("{} {} ({})", short(&item.digest), item.kind, item.artifact_type)),
     )?;
     field("annotations", pairs(&image.annotations))?;
-    shown.map_or_else(|| line("the registry does not have this platform, or cannot show its manifest"), content)
+    match shown {
+        Some(shown) => content(shown),
+        None if image.is_quarantined() => line("its layers and configuration are hidden while its digest is blocked"),
+        None => line("the registry does not have this platform, or cannot show its manifest"),
+    }
 }
 
 fn content(content: &Content) -> anyhow::Result<()> {

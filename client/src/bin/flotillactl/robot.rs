@@ -127,7 +127,7 @@ fn row(robot: &access::Robot) -> [String; 6] {
     ]
 }
 
-fn credentials(Credentials { robot, secret }: &Credentials) -> anyhow::Result<()> {
+fn credentials(Credentials { robot, secret, warning }: &Credentials) -> anyhow::Result<()> {
     output::page(&format!(
         "user:     {}\nsecret:   {secret}\nrights:   {}\nexpires:  {}",
         robot.name,
@@ -137,5 +137,6 @@ fn credentials(Credentials { robot, secret }: &Credentials) -> anyhow::Result<()
     if let Some(end) = robot.former_expires {
         output::line(&format!("The previous secret works for another {}.", left(end.0)))?;
     }
+    output::lines("warning: ", warning.as_slice())?;
     output::line("Store the secret now: it is not shown again.")
 }

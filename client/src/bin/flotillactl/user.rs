@@ -68,7 +68,7 @@ pub(crate) enum User {
     Remove {
         /// Username
         name: String,
-        /// Also revoke the robot account secrets issued to the user
+        /// Revoke the robot account secrets issued to the user immediately, instead of after seven days
         #[arg(long)]
         secrets: bool,
     },
@@ -197,7 +197,7 @@ async fn change_password(node: &Node, Passwd { registry, username, password_stdi
     })
 }
 
-fn print_credentials(UserCredentials { user, password, .. }: &UserCredentials) -> anyhow::Result<()> {
+fn print_credentials(UserCredentials { user, password, warning }: &UserCredentials) -> anyhow::Result<()> {
     output::line(&format!("user:      {}", user.name))?;
     if let Some(password) = password {
         output::line(&format!("password:  {}", password.0))?;
@@ -211,7 +211,7 @@ fn print_credentials(UserCredentials { user, password, .. }: &UserCredentials) -
     if user.disabled {
         output::line("The user is disabled: run `flotillactl user enable` to let them log in.")?;
     }
-    Ok(())
+    output::lines("warning: ", warning.as_slice())
 }
 
 fn print_list(users: &[users::User]) -> anyhow::Result<()> {

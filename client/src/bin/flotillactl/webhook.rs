@@ -5,7 +5,8 @@ use clap::{Subcommand, ValueEnum};
 use flotilla_proto::admin::{
     access::Password,
     namespaces::{
-        self, AddHarborWebhook, AddWebhook, DeleteWebhook, Delivery, EVENTS, HarborFormat, ListWebhooks, TestWebhook,
+        self, AddHarborWebhook, AddWebhook, ConfirmWebhook, DeleteWebhook, Delivery, EVENTS, HarborFormat,
+        ListWebhooks, TestWebhook,
     },
 };
 use serde_json::json;
@@ -51,6 +52,16 @@ pub(crate) enum Webhook {
     /// Exits with 1 if the receiver does not accept it.
     #[command(after_help = "flotillactl webhook test pay deploy")]
     Test {
+        /// Namespace name
+        namespace: String,
+        /// Webhook name
+        name: String,
+    },
+    /// Resume a webhook that is paused because the user who added it has lost their access
+    ///
+    /// Confirm it only if that user cannot read what the receiver gets. Otherwise, delete it.
+    #[command(after_help = "flotillactl webhook confirm pay deploy")]
+    Confirm {
         /// Namespace name
         namespace: String,
         /// Webhook name
@@ -104,6 +115,10 @@ pub(crate) async fn run(node: &Node, command: Webhook) -> anyhow::Result<ExitCod
             let delivery = asked.ask(TestWebhook { namespace, name }).await?;
             node.show(&delivery, |delivery| output::line(&outcome(delivery)))?;
             return Ok(if delivery.accepted { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        }
+        Webhook::Confirm { namespace, name } => {
+            asked.ask(ConfirmWebhook { namespace, name: name.clone() }).await?;
+            node.show(&json!({ "confirmed": name }), |_| output::line(&format!("the webhook {name} is confirmed")))?;
         }
         Webhook::Delete { namespace, name } => {
             asked.ask(DeleteWebhook { namespace, name: name.clone() }).await?;

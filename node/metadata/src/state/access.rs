@@ -11,22 +11,23 @@ use bytes::Bytes;
 use flotilla_proto::metadata::{HISTORY_LEVEL, POLICY_VERSIONS};
 use flotilla_proto::{
     admin::namespaces::namespace_of,
-    metadata::{ACCESS_LEVEL, NAMESPACES_LEVEL, ROBOT_EDITS_LEVEL, ROBOTS_MAX, WORK_MAX, batch_of, operation},
+    metadata::{NAMESPACES_LEVEL, REVOCATION_LEVEL, ROBOT_EDITS_LEVEL, ROBOTS_MAX, WORK_MAX, batch_of, operation},
     wire::metadata as wire,
 };
 
-/// Closes a restored state without a policy, because a later moment was closed, and gives it the policy of that moment. `index` is
-/// the last applied entry.
-pub fn keep_closed(tables: &mut dyn TablesMut, index: u64, policy: Option<&wire::Policy>) -> Result<(), TablesError> {
-    let raise = Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: ACCESS_LEVEL });
-    apply(tables, index, &batch_of(operation(Bytes::new(), 0, raise)))?;
+/// Closes a restored state without a policy, because a later moment was closed, and gives it this policy.
+pub fn keep_closed(tables: &mut dyn TablesMut, policy: Option<&wire::Policy>) -> Result<(), TablesError> {
     policy.into_iter().try_for_each(|policy| put(tables, &key(Table::Policy, &[]), policy))?;
     change_cluster(tables, |cluster| enforce(cluster, policy.unwrap_or(&wire::Policy::default())))
 }
 
-/// Replaces the record of a robot in a restored state. Its secrets must keep their hashes, which an index has.
-pub fn replace_robot(tables: &mut dyn TablesMut, name: &str, robot: &wire::Robot) -> Result<(), TablesError> {
-    put(tables, &key(Table::Robot, &[name.as_bytes()]), robot)
+/// Applies a command to a restored state, and returns the number of changed records. `index` is the last applied entry.
+pub fn apply_offline(tables: &mut dyn TablesMut, index: u64, command: Command) -> Result<u64, TablesError> {
+    let outcomes = apply(tables, index, &batch_of(operation(Bytes::new(), 0, command)))?;
+    Ok(match outcomes.into_iter().next().and_then(|outcome| outcome.kind) {
+        Some(Outcome::Done(done)) => done.count,
+        _ => 0,
+    })
 }
 
 /// Copies what apply needs of a policy into the record of the cluster.
@@ -58,6 +59,15 @@ pub(super) fn done(count: u64) -> Applied {
 
 fn is_edit(before: &wire::Robot, after: &wire::Robot) -> bool {
     before.secret == after.secret && before.allow != after.allow
+}
+
+fn has_same_secret(one: &wire::Robot, other: &wire::Robot) -> bool {
+    one.secret.as_ref().map(|secret| &secret.hash) == other.secret.as_ref().map(|secret| &secret.hash)
+}
+
+/// The number of its secrets that end because their receiver has left.
+fn grace_periods(robot: &wire::Robot) -> usize {
+    robot.secret.iter().chain(&robot.former).filter(|secret| secret.grace_until_wall.is_some()).count()
 }
 
 impl Machine<'_> {
@@ -112,6 +122,16 @@ impl Machine<'_> {
             {
                 "changed the permissions of"
             }
+            (Some(robot), Some(before))
+                if grace_periods(robot) > grace_periods(before) && has_same_secret(robot, before) =>
+            {
+                "scheduled the revocation of a secret of"
+            }
+            (Some(robot), Some(before))
+                if grace_periods(robot) < grace_periods(before) && has_same_secret(robot, before) =>
+            {
+                "ended the grace period of a secret of"
+            }
             (Some(_), Some(_)) => "changed the secret of",
         };
         match (&command.robot, before) {
@@ -142,6 +162,12 @@ impl Machine<'_> {
         if let Some(edited) = change.robot.as_mut().filter(|robot| robot.allow != before.allow) {
             edited.secret = before.secret;
             edited.former = before.former;
+        } else if let Some(next) = change.robot.as_mut().filter(|next| has_same_secret(next, &before))
+            && before.former.as_ref().is_some_and(|former| former.until_mono == Some(0))
+            && self.cluster.feature_level >= REVOCATION_LEVEL
+        {
+            // Neither must any other change. `expected` protects only the newest secret.
+            next.former = before.former;
         }
         self.set_robot(&change)
     }

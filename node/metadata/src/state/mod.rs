@@ -60,7 +60,7 @@ mod trash;
 mod usage;
 pub mod usage_days;
 
-pub use access::{keep_closed, replace_robot};
+pub use access::{apply_offline, keep_closed};
 pub(crate) use accounts::person_key;
 pub use apply::{UnknownCommand, UnknownFeatureLevel, apply};
 pub(crate) use events::{RECOVERY_GAP, has_events};

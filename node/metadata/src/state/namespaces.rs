@@ -8,7 +8,7 @@ use super::records::{get, scan};
 use super::repositories::is_name;
 use super::tables::{Tables, TablesError};
 use flotilla_proto::admin::namespaces::namespace_of;
-use flotilla_proto::metadata::{ALL_WEBHOOKS_MAX, DELIVERIES_MAX, DOCUMENTS_MAX, WEBHOOKS_MAX};
+use flotilla_proto::metadata::{ALL_WEBHOOKS_MAX, DELIVERIES_MAX, DOCUMENTS_MAX, REVOCATION_LEVEL, WEBHOOKS_MAX};
 use flotilla_proto::wire::metadata as wire;
 
 pub(crate) fn webhook_key(namespace: &str, name: &str) -> Vec<u8> {
@@ -114,7 +114,8 @@ impl Machine<'_> {
             return Ok(UNSUPPORTED);
         }
         let record = webhook_key(namespace, name);
-        let before = self.get::<wire::Webhook>(&record)?.and_then(|webhook| webhook.target);
+        let stored: wire::Webhook = self.get(&record)?.unwrap_or_default();
+        let before = stored.target.clone();
         let mut totals = self.cluster.namespaces.unwrap_or_default();
         let own = scan(&*self.tables, Table::Webhook, &[namespace.as_bytes(), &[0]], WEBHOOKS_MAX)?.len();
         let is_possible = match &before {
@@ -129,7 +130,12 @@ impl Machine<'_> {
 
         totals.webhooks = totals.webhooks.saturating_sub(u64::from(before.is_some())) + u64::from(target.is_some());
         self.cluster.namespaces = Some(totals);
-        if let Some(target) = target {
+        // A confirmed webhook keeps its cursor, and so sends the events of its pause.
+        let is_confirmation = target.as_ref().is_some_and(|target| before.is_some() && target.id == expected_id);
+        if is_confirmation && self.cluster.feature_level >= REVOCATION_LEVEL {
+            self.note_settings(namespace, format!("confirmed the webhook {name}"))?;
+            self.put(&record, &wire::Webhook { target: target.clone(), ..stored })?;
+        } else if let Some(target) = target {
             self.note_settings(namespace, format!("added the webhook {name} to {}", target.origin))?;
             let cursor = activity::last_number(&*self.tables, namespace)?;
             self.put(&record, &wire::Webhook { target: Some(target.clone()), cursor, deliveries: Vec::new() })?;

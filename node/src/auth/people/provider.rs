@@ -4,6 +4,9 @@
 //! node can finish what another has begun, and nothing is stored before somebody has signed in.
 
 mod endpoints;
+mod rate_limit;
+
+use rate_limit::RateLimit;
 
 use super::{GROUPS_BYTES_MAX, GROUPS_MAX, Person, accounts::Answer, reveal};
 use crate::{
@@ -54,6 +57,7 @@ pub struct Provider {
     pub(super) stamp: String,
     /// Refreshes go on without their callers, so that no new refresh token is lost.
     pub(super) refreshes: Mutex<JoinSet<()>>,
+    pub(super) rate_limit: RateLimit,
     keys: Keys,
     waiting: Semaphore,
 }
@@ -132,6 +136,7 @@ impl Provider {
             stamp,
             keys,
             refreshes: Mutex::default(),
+            rate_limit: RateLimit::new(settings.interval),
             waiting: Semaphore::new(WAITING_MAX),
         })
     }

@@ -3,6 +3,9 @@
 //! Each source has two lanes that run side by side: one for the accounts whose last review has failed, and one for all others.
 //! So neither a slow entry nor a source that hangs delays anybody else.
 //!
+//! A provider limits the rate of requests, and sign-ins share that limit. So its accounts are spread over the interval, the oldest
+//! confirmation first, which also keeps each in its place from one interval to the next.
+//!
 //! The leader runs the reviews. If it cannot reach a source, the other nodes take over after two intervals.
 
 use super::{
@@ -30,7 +33,7 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     task::{JoinSet, yield_now},
-    time::Instant,
+    time::{Instant, Interval, MissedTickBehavior},
 };
 use tracing::warn;
 
@@ -38,6 +41,8 @@ use tracing::warn;
 const STEP: usize = 25;
 /// Number of accounts that a lane reviews at once, if each needs its own request.
 const PARALLEL: usize = 8;
+/// Longest time between the starts of two reviews at a provider. A few accounts need not take the whole interval.
+const GAP_MAX: Duration = Duration::from_secs(1);
 /// Longest pause after a walk that has failed as a whole.
 const RETRY: Duration = Duration::from_secs(10);
 /// Maximum number of failing accounts that a problem names.
@@ -216,11 +221,12 @@ impl Walk {
     async fn review_all(&self) -> anyhow::Result<u64> {
         let mut last = String::new();
         let mut done = 0;
+        let mut of_provider = Vec::new();
         loop {
             let view = self.records.metadata.view()?;
             let asked = Asked::of(&view)?;
             let page = view.accounts(&last, STEP)?;
-            let Some(end) = page.last() else { return Ok(done) };
+            let Some(end) = page.last() else { break };
             last.clone_from(&end.key);
             let mut due = Vec::new();
             let mut ended = Vec::new();
@@ -239,8 +245,62 @@ impl Walk {
             for logins in ended {
                 self.records.change(logins).await?;
             }
-            done += self.review_page(&due, asked).await?;
+            match &self.source {
+                Source::Directory(passwords) => done += self.review_page(&passwords.directory, &due, asked).await?,
+                Source::Provider(_) => of_provider.extend(due.into_iter().map(|it| (it.record.confirmed_mono, it.key))),
+            }
             yield_now().await;
+        }
+
+        if let Source::Provider(provider) = &self.source {
+            of_provider.sort();
+            done += self.review_spread(provider, of_provider.into_iter().map(|(_, key)| key).collect()).await?;
+        }
+        Ok(done)
+    }
+
+    /// Reviews the accounts with these keys at an even pace.
+    async fn review_spread(&self, provider: &Provider, keys: Vec<String>) -> anyhow::Result<u64> {
+        let interval = self.source.interval();
+        let gap = interval.mul_f64(0.8 / keys.len().max(1) as f64).clamp(Duration::from_millis(1), GAP_MAX);
+        let mut turns = tokio::time::interval(gap);
+        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let turns = tokio::sync::Mutex::new(turns);
+
+        let reviews: Vec<_> = keys.iter().map(|key| self.review_in_turn(provider, key, &turns)).collect();
+        let results: Vec<_> = stream::iter(reviews).buffer_unordered(PARALLEL).collect().await;
+        results.into_iter().map(|is_done| is_done.map(u64::from)).sum()
+    }
+
+    /// Repeats the review after each pause that the provider asks for, for up to an interval. False if it has failed or is not needed.
+    async fn review_in_turn(
+        &self,
+        provider: &Provider,
+        key: &str,
+        turns: &tokio::sync::Mutex<Interval>,
+    ) -> anyhow::Result<bool> {
+        let deadline = Instant::now() + self.source.interval();
+        loop {
+            let mut turn = turns.lock().await;
+            turn.tick().await;
+            if provider.rate_limit.is_paused() {
+                provider.rate_limit.wait().await;
+                turn.reset();
+            }
+            drop(turn);
+
+            // The account may have been blocked since the list was made.
+            let view = self.records.metadata.view()?;
+            let Some(account) = view.account(key)? else { return Ok(false) };
+            if !self.is_ours(&view, &account)? {
+                return Ok(false);
+            }
+            drop(view);
+
+            let result = self.source.review(&self.records, key).await;
+            if result.is_ok() || !provider.rate_limit.is_paused() || Instant::now() >= deadline {
+                return Ok(self.note_result(account.name(), result.err()));
+            }
         }
     }
 
@@ -266,14 +326,10 @@ impl Walk {
         Ok(())
     }
 
-    async fn review_page(&self, due: &[Account], asked: Asked) -> anyhow::Result<u64> {
+    async fn review_page(&self, directory: &Directory, due: &[Account], asked: Asked) -> anyhow::Result<u64> {
         let mut rest = due;
         let mut done = 0;
-        if let Source::Directory(passwords) = &self.source
-            && !self.takes_failing
-            && !due.is_empty()
-        {
-            let directory = &passwords.directory;
+        if !self.takes_failing && !due.is_empty() {
             let answers = directory
                 .ask(|connection| async move { Ok(review_together(directory, connection, due, asked).await) })
                 .await;
@@ -289,8 +345,12 @@ impl Walk {
 
     /// False if the review has failed.
     async fn review_alone(&self, account: &Account) -> bool {
-        let name = account.name();
-        let Err(error) = self.source.review(&self.records, &account.key).await else {
+        self.note_result(account.name(), self.source.review(&self.records, &account.key).await.err())
+    }
+
+    /// Returns true if there was no error.
+    fn note_result(&self, name: &str, error: Option<anyhow::Error>) -> bool {
+        let Some(error) = error else {
             self.results.lock().failing.remove(name);
             return true;
         };

@@ -11,7 +11,7 @@ use crate::{
         records::{Error, Stored, hash},
     },
     clock,
-    metadata::View,
+    metadata::{View, backup},
 };
 use bytes::Bytes;
 use flotilla_client::words::duration;
@@ -151,6 +151,8 @@ impl Robots {
         if robot.allow != before.allow {
             let update = wire::UpdateRobot { change, expected_allow: before.allow.clone() };
             self.propose(&name, update, &manager.receiver().name).await?;
+        } else {
+            self.records.await_backup().await?;
         }
         Ok(describe(&name, seen.has_namesake(&name), robot, mono))
     }
@@ -276,8 +278,12 @@ impl Robots {
             end_after(&mut stored, record.life_ms, &cluster);
         }
         let before = record.secret.replace(stored);
-        self.set(name, before, Some(record.clone()), &by).await?;
-        Ok(Credentials { robot: describe(name, shows_namespace, record, cluster.mono), secret })
+
+        // An error would withhold the new secret, although it is in effect.
+        let (stored, lacks_backup) = backup::track_missing(self.set(name, before, Some(record.clone()), &by)).await;
+        stored?;
+        let warning = lacks_backup.then(|| backup::MISSING.to_owned());
+        Ok(Credentials { robot: describe(name, shows_namespace, record, cluster.mono), secret, warning })
     }
 
     /// Replaces or deletes a robot whose present secret is `before`, without changing its list.

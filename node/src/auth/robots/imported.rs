@@ -9,7 +9,7 @@ use super::{
     end_after, is_name,
 };
 use crate::{
-    auth::{Caller, NotVerified, records::Error},
+    auth::{Access, Caller, NotVerified, records::Error},
     clock,
 };
 use flotilla_proto::{
@@ -103,6 +103,7 @@ impl Robots {
     /// `None` if no robot of this name has a secret from Harbor, so that the password may be a user's.
     pub(in crate::auth) async fn verify_imported(
         &self,
+        access: &Access,
         name: &str,
         password: &str,
         client: Option<IpAddr>,
@@ -118,7 +119,7 @@ impl Robots {
         if let Err(refusal) = self.imported_checks.verify(name, password, client, &hex::encode(&hash), is_right).await {
             return Some(Err(refusal));
         }
-        Some(self.find(|_| Ok(name.to_owned()), |stored| stored == hash).await)
+        Some(self.find(access, |_| Ok(name.to_owned()), |stored| stored == hash).await)
     }
 
     /// The name of the robot as a caller, if it has a secret from Harbor.

@@ -60,7 +60,7 @@ fn has_lost_all_rights(rules: &Rules, record: &wire::Robot) -> bool {
     !Allowed::of(record).iter().filter(|entry| team.repositories.contains(&entry.pattern)).any(is_kept)
 }
 
-/// True if the secret was ended because its receiver has left. An operator has done that, and has to see its effect.
+/// True if the secret was ended by a restore, or because its receiver has left. An operator has to see that effect.
 fn is_revoked(record: &wire::Robot) -> bool {
     record.secret.as_ref().is_some_and(|secret| secret.until_mono == Some(0))
 }
@@ -71,11 +71,7 @@ fn ending(name: &str, record: &wire::Robot, mono: u64) -> Option<String> {
         return None;
     }
     Some(match left {
-        0 if is_revoked(record) => {
-            format!(
-                "the robot {name} was in use, and its secret was revoked because the user who received it lost access"
-            )
-        }
+        0 if is_revoked(record) => format!("the robot {name} was in use, and its secret was revoked"),
         0 => format!("the robot {name} was in use, and its secret has expired"),
         left => format!("the robot {name} is in use, and its secret expires in {}", duration(left)),
     })

@@ -117,9 +117,7 @@ impl Steward<'_> {
         };
         let block = Some(wire::AccountBlock { at_wall: clock::wall_ms(), reason: asked.reason });
         self.records.change(wire::BlockAccount { account: key.clone(), block }).await?;
-        if asked.ends_secrets {
-            self.end_secrets(&self.find(&key).await?).await?;
-        }
+        self.end_secrets(&key, asked.ends_secrets).await?;
         self.account(&key).await
     }
 
@@ -133,14 +131,19 @@ impl Steward<'_> {
         Ok(person.key)
     }
 
-    pub(super) async fn end_secrets(&self, account: &Account) -> Result<(), Error> {
+    /// Revokes the secrets that a blocked person has received, either `at_once` or after their grace period.
+    pub(super) async fn end_secrets(&self, key: &str, at_once: bool) -> Result<(), StewardError> {
+        if !at_once {
+            self.robots.follow_leavers(self.access).await?;
+            return Ok(());
+        }
+
+        let account = self.find(key).await?;
         for (name, before) in self.records.scan(View::robots).await? {
             let mut robot = before.clone();
-            for secret in
-                robot.secret.iter_mut().chain(&mut robot.former).filter(|secret| has_received(account, &before, secret))
-            {
-                secret.until_mono = Some(0);
-            }
+            let is_due =
+                |secret: &wire::RobotSecret| secret.until_mono != Some(0) && has_received(&account, &before, secret);
+            robot.secret.iter_mut().chain(&mut robot.former).filter(|secret| is_due(secret)).for_each(robots::revoke);
             if robot != before {
                 self.robots.set(&name, before.secret, Some(robot), "").await?;
             }
@@ -156,6 +159,7 @@ impl Steward<'_> {
             return Err(Error::Conflict(format!("the local user {key} was removed: {next}")).into());
         }
         self.records.change(wire::BlockAccount { account: key.clone(), block: None }).await?;
+        self.robots.follow_leavers(self.access).await?;
         self.account(&key).await
     }
 
@@ -179,16 +183,11 @@ impl Steward<'_> {
                     let next = "remove the line first; if it belongs to the successor already, use `account unblock`";
                     return Err(Error::Conflict(format!("the password file still has {name}: {next}")).into());
                 }
-                // Afterwards, nothing would tell this person's secrets from those of the successor.
-                if account.id().is_none()
-                    && received_secrets(&self.records.metadata.view()?, &account)?.iter().any(|secret| !secret.expired)
-                {
-                    return Err(Error::Conflict(format!(
-                        "{name} has received robot secrets that still work: rotate or end them first"
-                    ))
-                    .into());
+                let names = if account.id() == Some(&name) { account.record.names } else { vec![name] };
+                for name in &names {
+                    self.ensure_nothing_is_granted(name).await?;
                 }
-                if account.id() == Some(&name) { account.record.names } else { vec![name] }
+                names
             }
         };
         let mut count = 0;
@@ -197,6 +196,18 @@ impl Steward<'_> {
             count += self.records.change(wire::ReleaseNames { names: some.to_vec() }).await?;
         }
         if count == 0 { Err(Obstacle::NameNotBound.into()) } else { Ok(count) }
+    }
+
+    async fn ensure_nothing_is_granted(&self, name: &str) -> Result<(), Error> {
+        let (policy, released) = (self.access.newest_policy(), name.to_owned());
+        let granted = self.records.scan(move |view| left_behind::granted_to(view, policy.rules(), &released)).await?;
+        if granted.is_empty() {
+            return Ok(());
+        }
+        Err(Error::Conflict(format!(
+            "the next user named {name} would inherit the following, so remove it first: {}",
+            granted.join("; ")
+        )))
     }
 
     /// True if a source of this node could give the name to a person.

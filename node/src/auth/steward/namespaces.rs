@@ -164,7 +164,10 @@ impl Steward<'_> {
         if let Some(Mistake { place, problem, fix }) = plan.mistakes.first() {
             return Err(Error::Invalid(format!("{place}: {problem}; {fix}")).into());
         }
-        let Some(record) = record.filter(|_| plan.is_new) else { return Ok(plan.into()) };
+        let Some(record) = record.filter(|_| plan.is_new) else {
+            self.records.await_backup().await?;
+            return Ok(plan.into());
+        };
         if let Author::Owner { .. } = author {
             self.records.ensure_users_may_change_access()?;
         }

@@ -8,11 +8,12 @@ use crate::{
     auth::{
         harbor_hash::HarborHash,
         htpasswd::{COST_MAX, Entries, is_bcrypt, stamp_of},
+        left_behind,
         local_users::{LocalUsers, hash_password},
         records::Error,
     },
     clock,
-    metadata::{self, View},
+    metadata::{self, View, backup},
 };
 use flotilla_client::words::shell_word;
 use flotilla_proto::{
@@ -37,6 +38,8 @@ const REMOVED: &str = "the local user was removed";
 struct TakenNames {
     local: BTreeSet<String>,
     blocked: BTreeSet<String>,
+    /// The people who have a working robot secret or a webhook.
+    holders: BTreeSet<String>,
     /// The accounts from LDAP and OpenID Connect, by their name in lower case and without its source.
     external: BTreeMap<String, String>,
     /// The names of local users, of blocked ones and of those in the password file, by their lower case.
@@ -45,8 +48,11 @@ struct TakenNames {
 
 impl TakenNames {
     fn read(view: &View) -> Result<Self, metadata::Error> {
-        let mut taken =
-            Self { local: view.local_users()?.into_iter().map(|(name, _)| name).collect(), ..Self::default() };
+        let mut taken = Self {
+            local: view.local_users()?.into_iter().map(|(name, _)| name).collect(),
+            holders: left_behind::holders(view)?,
+            ..Self::default()
+        };
         view.each_account(|account| {
             let name = account.name().to_owned();
             match name.split_once(':') {
@@ -146,14 +152,14 @@ impl Steward<'_> {
             changed_wall: clock::wall_ms(),
         };
 
-        let credentials = UserCredentials {
-            user: describe(&self.records.metadata.view()?, &name, &user)?,
-            password: is_generated.then_some(password),
-        };
-        users
-            .apply(wire::UserChange { name, expected_hash: before.password_hash, user: Some(user), block: None })
-            .await?;
-        Ok(credentials)
+        let described = describe(&self.records.metadata.view()?, &name, &user)?;
+        let change = wire::UserChange { name, expected_hash: before.password_hash, user: Some(user), block: None };
+
+        // An error would withhold the new password, although it is in effect.
+        let (stored, lacks_backup) = backup::track_missing(users.apply(change)).await;
+        stored?;
+        let warning = lacks_backup.then(|| backup::MISSING.to_owned());
+        Ok(UserCredentials { user: described, password: is_generated.then_some(password), warning })
     }
 
     pub(crate) async fn remove_user(&self, request: RemoveUser) -> Result<Details, StewardError> {
@@ -164,9 +170,7 @@ impl Steward<'_> {
         // Without the block, a line in the password file of some node would let the user in again.
         let block = wire::AccountBlock { at_wall: clock::wall_ms(), reason: REMOVED.to_owned() };
         users.apply(wire::UserChange { name: name.clone(), expected_hash, user: None, block: Some(block) }).await?;
-        if ends_secrets {
-            self.end_secrets(&self.find(&name).await?).await?;
-        }
+        self.end_secrets(&name, ends_secrets).await?;
         self.account(&name).await
     }
 
@@ -250,7 +254,7 @@ impl Steward<'_> {
         }
         if taken.blocked.contains(name) {
             return Err(Error::Conflict(format!(
-                "{name} belongs to a removed or blocked account. Check which permissions the policy gives to this name, then free \
+                "{name} belongs to a removed or blocked account. Remove what is granted to this name, then free \
                  it with `flotillactl account release {}`",
                 shell_word(name)
             )));
@@ -281,6 +285,9 @@ impl Steward<'_> {
                 Some(_) => Some(format!("the password file of this node has another hash for {name}")),
                 None => Some(format!("the password file has a user {name}, whom `flotillactl user import` would keep")),
             };
+        }
+        if taken.holders.contains(name) {
+            return Some(format!("a former user {name} has left robot secrets or webhooks, which would work again"));
         }
         if let Some(account) = taken.external.get(&name.to_lowercase()) {
             return Some(format!("the account {account} has the same login name"));

@@ -7,7 +7,7 @@ use super::{
     words,
 };
 use crate::{
-    auth::suspension,
+    auth::{Access, suspension},
     clock,
     metadata::{self, MetadataStore},
     workers::{Report, Worker},
@@ -41,6 +41,7 @@ const AGE_MAX_MS: u64 = 24 * HOUR_MS;
 
 pub(crate) struct Dispatcher {
     metadata: Arc<dyn MetadataStore>,
+    access: Arc<Access>,
     sender: Arc<Sender>,
     /// Each returns the id of its webhook.
     tasks: JoinSet<(Bytes, Outcome)>,
@@ -99,8 +100,8 @@ struct Job {
 impl Dispatcher {
     pub(crate) const INTERVAL: Duration = Duration::from_millis(500);
 
-    pub(crate) fn new(metadata: Arc<dyn MetadataStore>, sender: Arc<Sender>) -> Self {
-        Self { metadata, sender, tasks: JoinSet::new(), busy: HashMap::new(), seen: None }
+    pub(crate) fn new(metadata: Arc<dyn MetadataStore>, access: Arc<Access>, sender: Arc<Sender>) -> Self {
+        Self { metadata, access, sender, tasks: JoinSet::new(), busy: HashMap::new(), seen: None }
     }
 
     fn collect_results(&mut self) -> anyhow::Result<()> {
@@ -132,7 +133,13 @@ impl Worker for Dispatcher {
             return Ok(Report::default());
         }
 
-        let mut jobs = spawn_blocking(move || jobs(&view)).await??;
+        let with_events = spawn_blocking(move || jobs(&view)).await??;
+        let mut jobs = Vec::new();
+        for job in with_events {
+            if !self.access.pauses_webhooks_of(&job.target.added_by).await? {
+                jobs.push(job);
+            }
+        }
         self.seen = Some(progress);
         let before = std::mem::take(&mut self.busy);
         let attempts_of = |job: &Job| {

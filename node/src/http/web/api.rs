@@ -17,6 +17,7 @@ use crate::{
         route::is_read,
         v2::endpoint::PathError,
     },
+    metadata::backup,
     web::assets::OPENAPI,
 };
 use http::{Method, Response};
@@ -37,7 +38,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
     if path == "password" {
         return match call.head.method {
             Method::POST if call.is_from_our_page() == Some(false) => Err(Error::ForeignPage),
-            Method::POST => call.password_as_json().await,
+            Method::POST => backup::fail_if_missing(call.password_as_json()).await,
             _ => Err(Error::Method { allow: "POST" }),
         };
     }
@@ -47,7 +48,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
         || matches!(target, Target::Operation(operation) if operations::gives_secret(operation));
     let freshness = if gives_secret { Freshness::Now } else { Freshness::Recent };
     let caller = call.front.caller_as_of(call.head, call.who, freshness).await;
-    let error = match async { run(call, &caller.clone()?, &target).await }.await {
+    let error = match backup::fail_if_missing(async { run(call, &caller.clone()?, &target).await }).await {
         Ok(response) => return Ok(response),
         Err(error) => error,
     };

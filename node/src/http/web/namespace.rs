@@ -10,8 +10,8 @@ use flotilla_proto::admin::{
     access::{ListRobots, Password},
     keeping::{GetRetention, ListDeletedRepositories, UndoRun},
     namespaces::{
-        AddHarborWebhook, AddWebhook, ApplyNamespace, DeleteWebhook, GetNamespace, HarborFormat, ListWebhooks,
-        PlanNamespace, TestWebhook, namespace_of,
+        AddHarborWebhook, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetNamespace, HarborFormat,
+        ListWebhooks, PlanNamespace, TestWebhook, namespace_of,
     },
     overview::{ListMembers, SearchActivity},
 };
@@ -97,6 +97,7 @@ impl Page<'_> {
                     _ => self.ask(request).await?,
                 }
             }
+            "confirm-webhook" => self.ask(ConfirmWebhook { namespace, name }).await?,
             "delete-webhook" => self.ask(DeleteWebhook { namespace, name }).await?,
             "test-webhook" => _ = self.ask(TestWebhook { namespace, name }).await?,
             "undo" => _ = self.ask(UndoRun { run: self.number("run")? }).await?,

@@ -140,7 +140,7 @@ impl Call<'_> {
     /// The value and the life of the cookie for a password.
     async fn by_password(&self, user: &str, password: &str) -> Result<(String, Duration), Refusal> {
         let (access, client) = (self.front.access(), self.front.client(self.head));
-        access.confirm().await;
+        access.ensure_caught_up().await.map_err(refusal)?;
         if let Some(person) = access.person(user, password, client, Freshness::Now).await {
             return self.begin(person.map_err(refusal)?, None).await;
         }

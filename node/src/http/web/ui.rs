@@ -18,6 +18,7 @@ use crate::{
         route::is_read,
         v2::endpoint::PathError,
     },
+    metadata::backup,
     registry,
     web::{
         Frame, Slots, admin::Section, assets, confirmation, forms, logins, manual, overview, own_access, password,
@@ -74,7 +75,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
     };
     let contact_of_registry = call.front.access().policy().contact().map(str::to_owned);
     let mut visit = Visit { call, is_post, frame, slots: Slots { contact_of_registry, ..Slots::default() } };
-    let mut response = match visit.answer(path, target).await {
+    let mut response = match backup::fail_if_missing(visit.answer(path, target)).await {
         Ok(response) => response,
         Err(error) => visit.fail(&error, repository.as_ref()).await,
     };
@@ -146,7 +147,7 @@ impl Visit<'_> {
             _ => {}
         }
         let fresh = call.web.browser.refresh().await;
-        call.front.access().confirm().await;
+        call.front.access().ensure_caught_up().await?;
         let reader = call.reader().await?;
         let caller = reader.caller.clone();
         (self.frame.user, self.frame.has_logins) = (caller.shown_name().map(Into::into), caller.login().is_some());

@@ -5,10 +5,10 @@ use super::{aside::Aside, recover::convert};
 use crate::{
     config::Config,
     metadata::{
-        View,
+        Command, View,
         state::{
-            LaterPurges, TablesError, TablesMut, accounts::replace_accounts, change_cluster, keep_closed,
-            repeat_purges, replace_local_users, replace_robot,
+            LaterPurges, TablesError, TablesMut, accounts::replace_accounts, apply_offline, change_cluster,
+            keep_closed, repeat_purges, replace_local_users,
         },
     },
     raft::{
@@ -214,10 +214,9 @@ impl Restored {
         SnapshotView::open(self.state.clone(), &self.cluster_id).and_then(read).map_err(unreadable)
     }
 
-    /// Keeps a state without a policy closed, with the policy of a later moment if there is one.
+    /// Keeps a state without a policy closed, and gives it this policy.
     pub fn keep_closed(&self, policy: Option<&meta::Policy>) -> Result<(), Error> {
-        let (index, _) = self.position()?;
-        self.change_tables(|tables| keep_closed(tables, index, policy))
+        self.change_tables(|tables| keep_closed(tables, policy))
     }
 
     /// Gives the state the accounts of a later moment.
@@ -230,9 +229,15 @@ impl Restored {
         self.change_tables(|tables| replace_local_users(tables, later))
     }
 
-    /// Replaces the record of a robot by one whose secrets have the same hashes.
-    pub(crate) fn replace_robot(&self, name: &str, robot: &meta::Robot) -> Result<(), Error> {
-        self.change_tables(|tables| replace_robot(tables, name, robot))
+    /// Applies commands in one transaction. Fails if one of them has no effect.
+    pub(crate) fn change(&self, commands: Vec<Command>) -> Result<(), Error> {
+        let (index, _) = self.position()?;
+        self.change_tables(|tables| {
+            commands.into_iter().try_for_each(|command| match apply_offline(tables, index, command)? {
+                0 => Err(TablesError("a change of access had no effect".into())),
+                _ => Ok(()),
+            })
+        })
     }
 
     /// Removes the images that were purged after this moment, and returns their names.

@@ -14,7 +14,11 @@ use flotilla_proto::{
     },
 };
 use prost::Message as _;
-use std::io;
+use std::{
+    io,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 use tokio::sync::{Notify, watch};
 
 /// Last log entry in the archive, for clients that wait for it.
@@ -22,7 +26,12 @@ use tokio::sync::{Notify, watch};
 pub struct Archived {
     last: watch::Sender<u64>,
     wanted: Notify,
+    /// The last revocation that was answered before the archive had it.
+    overdue: AtomicU64,
 }
+
+/// Longest wait of a revocation. The node that has forwarded it must not give up first.
+const REVOCATION_WAIT: Duration = Duration::from_secs(8);
 
 impl Archived {
     /// Reports that the cluster can be restored from the archive up to entry `index`.
@@ -51,6 +60,21 @@ impl Archived {
         self.wanted.notify_one();
         // The sender is part of `self`, so this cannot fail.
         drop(last.wait_for(|last| *last >= index).await);
+    }
+
+    /// The same for a revocation, which must take effect without the archive, too. False if the archive lacks it.
+    pub(crate) async fn wait_briefly(&self, index: u64) -> bool {
+        // While the blob store is down, only the first revocation waits.
+        if !self.lacks_revocation() && tokio::time::timeout(REVOCATION_WAIT, self.wait(index)).await.is_ok() {
+            return true;
+        }
+        self.overdue.fetch_max(index, Ordering::Relaxed);
+        self.has(index)
+    }
+
+    /// True if a revocation has taken effect without the archive, and is still not in it.
+    pub(crate) fn lacks_revocation(&self) -> bool {
+        !self.has(self.overdue.load(Ordering::Relaxed))
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::{Replica, archive, validate};
 use crate::{
-    metadata::{Command, Error, Outcome, RequestInfo},
+    metadata::{Command, Error, Outcome, RequestInfo, backup},
     raft::{
         error::storage_error,
         measures::CLOCK_TOLERANCE_MS,
@@ -79,9 +79,17 @@ struct Change {
     deadline: Instant,
     /// Span of the caller, if it is traced.
     traceparent: Option<String>,
-    answer: oneshot::Sender<Result<Outcome, Error>>,
+    /// True if it may remove access.
+    may_revoke: bool,
+    answer: oneshot::Sender<Result<Answer, Error>>,
     /// Permit for its bytes, or the only permit for large changes.
     _room: OwnedSemaphorePermit,
+}
+
+struct Answer {
+    outcome: Outcome,
+    /// True for a revocation that has not reached the metadata backup.
+    lacks_backup: bool,
 }
 
 /// An encoded `Operation` with a new request id.
@@ -133,10 +141,10 @@ fn may_use_reserve(operation: &Bytes) -> bool {
     )
 }
 
-/// A large change gets its own batch, so that no other change waits for its turn. On a full disk, so does one that may use the reserve,
-/// because a batch with any other is rejected.
-fn needs_own_batch(replica: &Replica, operation: &Bytes) -> bool {
-    is_large(operation) || replica.disk.is_full() && may_use_reserve(operation)
+/// A large change and a revocation get their own batches, so that no other change waits for their turn or for the backup. On a full
+/// disk, so does one that may use the reserve, because a batch with any other is rejected.
+fn needs_own_batch(replica: &Replica, Change { operation, may_revoke, .. }: &Change) -> bool {
+    *may_revoke || is_large(operation) || replica.disk.is_full() && may_use_reserve(operation)
 }
 
 impl Proposer {
@@ -161,6 +169,7 @@ impl Proposer {
     ) -> Result<Outcome, Error> {
         check_level(&self.replica, &command)?;
         let request = request.map(|request| RequestInfo { node: self.replica.me.node_id, ..request });
+        let may_revoke = command.may_revoke();
         let operation = new_operation(&self.replica, request, command);
         if operation.len() > OPERATION_BYTES_MAX {
             return Err(Error::TooLarge);
@@ -174,7 +183,7 @@ impl Proposer {
         };
         let (answer, answered) = oneshot::channel();
         self.replica.metrics.proposals.inc();
-        let change = Change { operation, deadline, traceparent: spans::traceparent(), answer, _room: room };
+        let change = Change { operation, deadline, traceparent: spans::traceparent(), may_revoke, answer, _room: room };
         self.queue.try_send(change).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Error::Overloaded,
             mpsc::error::TrySendError::Closed(_) => Error::Stopping,
@@ -183,10 +192,11 @@ impl Proposer {
             Ok(answer) => answer.unwrap_or(Err(Error::Stopping)),
             Err(_) => Err(out_of_time()),
         };
-        if result.is_err() {
-            self.replica.metrics.proposals_failed.inc();
+        let answer = result.inspect_err(|_| _ = self.replica.metrics.proposals_failed.inc())?;
+        if answer.lacks_backup {
+            backup::note_missing();
         }
-        result
+        Ok(answer.outcome)
     }
 }
 
@@ -233,10 +243,10 @@ async fn drive(
         let Ok(turn) = under_way.clone().acquire_owned().await else { return };
         let mut bytes = first.operation.len();
         let mut batch = vec![first];
-        let is_alone = needs_own_batch(&replica, &batch[0].operation);
+        let is_alone = needs_own_batch(&replica, &batch[0]);
         while batch.len() < BATCH_OPERATIONS_MAX && !is_alone {
             let Ok(change) = changes.try_recv() else { break };
-            if needs_own_batch(&replica, &change.operation) || bytes + change.operation.len() > BATCH_BYTES_MAX {
+            if needs_own_batch(&replica, &change) || bytes + change.operation.len() > BATCH_BYTES_MAX {
                 next = Some(change);
                 break;
             }
@@ -276,9 +286,9 @@ async fn submit(replica: &Replica, mut batch: Vec<Change>) {
             () = replica.stopping.cancelled() => return answer_all(batch, &Error::Stopping),
         };
         let reason = match attempt {
-            Ok(Ok((outcomes, index))) => {
-                return match tokio::time::timeout_at(deadline, replica.applied(index)).await {
-                    Ok(true) => answer_each(batch, outcomes),
+            Ok(Ok(written)) => {
+                return match tokio::time::timeout_at(deadline, replica.applied(written.index)).await {
+                    Ok(true) => answer_each(batch, written),
                     Ok(false) => answer_all(batch, &Error::Stopping),
                     Err(_) => answer_all(batch, &out_of_time()),
                 };
@@ -297,15 +307,16 @@ async fn submit(replica: &Replica, mut batch: Vec<Change>) {
     }
 }
 
-/// Makes one attempt to submit a batch. Returns the outcomes and the index of the log entry.
-async fn attempt(replica: &Replica, batch: &[Change]) -> Result<(Vec<Bytes>, u64), AttemptError> {
+/// Makes one attempt to submit a batch.
+async fn attempt(replica: &Replica, batch: &[Change]) -> Result<wire::Outcomes, AttemptError> {
     let (leader, node) = replica.leader().ok_or_else(|| AttemptError::Again("no leader is known".to_owned()))?;
     let operations = batch.iter().map(|change| change.operation.clone()).collect::<Vec<_>>();
     let traceparents = batch.iter().filter_map(|change| change.traceparent.clone()).collect::<Vec<_>>();
+    let awaits_backup = batch.iter().any(|change| change.may_revoke);
     if leader == replica.me.node_id {
         let _spans = spans_of_write(&traceparents, operations.len());
         let written = tokio::select! {
-            written = write(replica, &operations) => written.map_err(AttemptError::Fatal)?,
+            written = write(replica, &operations, awaits_backup) => written.map_err(AttemptError::Fatal)?,
             // The write may hang because of this node's disk. Then another node becomes the leader.
             () = replica.leader_is_not(leader) => None,
             // openraft keeps waiting for the entry if the quorum is lost.
@@ -316,7 +327,7 @@ async fn attempt(replica: &Replica, batch: &[Change]) -> Result<(Vec<Bytes>, u64
     let again = |status: tonic::Status| AttemptError::Again(format!("leader {leader}: {}", status.message()));
     let seal = replica.me.seal(leader, &node).map_err(again)?;
     let mut client = replica.peers.forward(&node, &seal).map_err(again)?;
-    let request = wire::ProposeRequest { operations, traceparents };
+    let request = wire::ProposeRequest { operations, traceparents, awaits_backup };
     let answer = tokio::select! {
         answer = tokio::time::timeout(FORWARD_TIMEOUT, client.propose(request)) => answer,
         () = replica.leader_is_not(leader) => {
@@ -333,7 +344,7 @@ async fn attempt(replica: &Replica, batch: &[Change]) -> Result<(Vec<Bytes>, u64
         _ => again(status),
     })?;
     match answer.into_inner().result {
-        Some(wire::propose_response::Result::Outcomes(outcomes)) => Ok((outcomes.outcomes, outcomes.index)),
+        Some(wire::propose_response::Result::Outcomes(outcomes)) => Ok(outcomes),
         Some(wire::propose_response::Result::NotLeader(_)) | None => {
             Err(AttemptError::Again(format!("node {leader} is no longer the leader")))
         }
@@ -352,7 +363,7 @@ fn spans_of_write(traceparents: &[String], operations: usize) -> Vec<Span> {
 }
 
 /// Appends one entry as the leader and waits until it is applied. `None` if this node is not the leader.
-async fn write(replica: &Replica, operations: &[Bytes]) -> Result<Option<(Vec<Bytes>, u64)>, Error> {
+async fn write(replica: &Replica, operations: &[Bytes], awaits_backup: bool) -> Result<Option<wire::Outcomes>, Error> {
     if replica.disk.is_full() {
         // If another node has disk space, it becomes the leader soon.
         if replica.agreement.any_could_lead() {
@@ -374,10 +385,13 @@ async fn write(replica: &Replica, operations: &[Bytes]) -> Result<Option<(Vec<By
     match written {
         Ok(written) => {
             let index = written.log_id.index;
-            if replica.options.await_archive && operations.iter().any(archive::is_awaited) {
+            let mut lacks_backup = false;
+            if awaits_backup && replica.options.has_archive {
+                lacks_backup = !replica.archived.wait_briefly(index).await;
+            } else if replica.options.await_archive && operations.iter().any(archive::is_awaited) {
                 replica.archived.wait(index).await;
             }
-            Ok(Some((written.data.0, index)))
+            Ok(Some(wire::Outcomes { outcomes: written.data.0, index, lacks_backup }))
         }
         Err(RaftError::APIError(ClientWriteError::<TypeConfig>::ForwardToLeader(_))) => Ok(None),
         Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => Ok(None),
@@ -393,8 +407,8 @@ async fn write(replica: &Replica, operations: &[Bytes]) -> Result<Option<(Vec<By
 /// Proposes `command` on the leader. `None` if this node is not the leader.
 pub(crate) async fn write_command(replica: &Replica, command: Command) -> Result<Option<Outcome>, Error> {
     check_level(replica, &command)?;
-    let Some((outcomes, _)) = write(replica, &[new_operation(replica, None, command)]).await? else { return Ok(None) };
-    outcomes.first().map(decode).transpose()
+    let Some(written) = write(replica, &[new_operation(replica, None, command)], false).await? else { return Ok(None) };
+    written.outcomes.first().map(decode).transpose()
 }
 
 /// Answers a batch that another node forwarded to the leader.
@@ -402,7 +416,7 @@ pub(crate) async fn answer(
     replica: &Replica,
     request: wire::ProposeRequest,
 ) -> Result<wire::ProposeResponse, tonic::Status> {
-    use wire::propose_response::Result as Answer;
+    use wire::propose_response::Result as Response;
     let bytes = request.operations.iter().map(Bytes::len).sum::<usize>();
     if request.operations.len() > BATCH_OPERATIONS_MAX || bytes > OPERATION_BYTES_MAX + BATCH_BYTES_MAX {
         return Err(tonic::Status::invalid_argument("the batch is too large"));
@@ -415,9 +429,9 @@ pub(crate) async fn answer(
         }
     }
     let _spans = spans_of_write(&request.traceparents, operations.len());
-    let result = match write(replica, &operations).await {
-        Ok(Some((outcomes, index))) => Answer::Outcomes(wire::Outcomes { outcomes, index }),
-        Ok(None) => Answer::NotLeader(not_leader(replica)),
+    let result = match write(replica, &operations, request.awaits_backup).await {
+        Ok(Some(written)) => Response::Outcomes(written),
+        Ok(None) => Response::NotLeader(not_leader(replica)),
         Err(Error::Full) => return Err(tonic::Status::resource_exhausted(Error::Full.to_string())),
         Err(error) => return Err(tonic::Status::unavailable(error.to_string())),
     };
@@ -455,11 +469,11 @@ fn decode(outcome: &Bytes) -> Result<Outcome, Error> {
     outcome.kind.ok_or_else(|| storage_error("unknown outcome: this version is too old"))
 }
 
-fn answer_each(batch: Vec<Change>, outcomes: Vec<Bytes>) {
+fn answer_each(batch: Vec<Change>, wire::Outcomes { outcomes, lacks_backup, .. }: wire::Outcomes) {
     let mut outcomes = outcomes.into_iter();
     for change in batch {
         let outcome = outcomes.next().ok_or_else(|| storage_error("the leader returned too few outcomes"));
-        let result = outcome.and_then(|outcome| decode(&outcome));
+        let result = outcome.and_then(|outcome| decode(&outcome)).map(|outcome| Answer { outcome, lacks_backup });
         // Sending fails if the caller has given up.
         let _ = change.answer.send(result);
     }

@@ -69,7 +69,7 @@ async fn a_thousand_kinds_of_garbage_stop_no_node() {
     let mut refused = 0;
     for kind in 0..KINDS {
         let bytes = odd(kind, &mut random);
-        let request = wire::ProposeRequest { operations: vec![bytes.clone()], traceparents: Vec::new() };
+        let request = wire::ProposeRequest { operations: vec![bytes.clone()], ..Default::default() };
         let answer = peers.forward(&info, &seal).unwrap().propose(request).await;
         refused += u64::from(answer.is_err());
         if kind % 4 == 1 {

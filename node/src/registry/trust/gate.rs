@@ -87,6 +87,17 @@ impl TrustService {
         Ok(self.rules(&self.registry.metadata().view()?, name)?.rules_for(name).next().is_some())
     }
 
+    /// True if `blocked` names the manifest, or an index above it.
+    pub(crate) fn is_quarantined(&self, grant: &Grant<Pull>, digest: Digest) -> Result<bool, Error> {
+        let view = self.registry.metadata().view()?;
+        for (_, set) in self.rules(&view, grant.repository().as_str())?.sets() {
+            if let Some(DigestRule::Blocks(_)) = digest_rule(&view, set, grant.repository(), digest)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// The bytes of a blob that is also a manifest of the repository, if the policy may object to that.
     pub(crate) fn guarded_manifest(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Bytes>, Error> {
         let view = self.registry.metadata().view()?;

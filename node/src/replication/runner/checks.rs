@@ -229,7 +229,7 @@ impl RuleRun<'_> {
 
     fn follow_access(&mut self, checked: &Checked) {
         let is_held = self.queue.get(&Job::CopyAccess).is_some_and(|task| task.state() == TaskState::Held);
-        // A held copy runs again after each change, to pass on new blocks.
+        // A held copy runs again after each change, to pass on removals.
         let needs_copy = checked.access_differs && (!is_held || checked.access_has_changed);
 
         if needs_copy || checked.has_new_names {

@@ -65,6 +65,16 @@ pub async fn peek<T>(source: &Source, read: impl FnOnce(&View) -> Result<T, Erro
     Ok(read(&source.load(&dir.0).await?.state.view()?)?)
 }
 
+/// The same for the last readable moment of the source's archive. Also returns that moment if damage hides later ones.
+pub(crate) async fn peek_at_end<T>(
+    source: Source,
+    read: impl FnOnce(&View) -> Result<T, Error>,
+) -> anyhow::Result<(T, Option<Point>)> {
+    let dir = Temporary::new()?;
+    let loaded = source.to_last_readable().load(&dir.0).await?;
+    Ok((read(&loaded.state.view()?)?, loaded.is_cut_short.then_some(loaded.reached)))
+}
+
 /// Directory that is deleted when this is dropped.
 pub(crate) struct Temporary(PathBuf);
 

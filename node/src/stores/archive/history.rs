@@ -9,7 +9,7 @@
 
 use super::{
     format::Place,
-    lineage::{self, Continuation, Lineage},
+    lineage::{self, Continuation, Lineage, Parent},
     log::are_ticks,
     read::{self, Archive},
     restore::{Loaded, Source, is_unrestorable},
@@ -210,6 +210,22 @@ async fn entries_between(archive: &Archive, after: u64, last: u64) -> Result<Vec
         }
     }
     Ok(found)
+}
+
+/// False if the cluster has certainly removed no access since its first snapshot.
+pub(crate) async fn may_have_revocation(archive: &Archive) -> anyhow::Result<bool> {
+    let Some(parent) = Parent::of(&*archive.store, &archive.place).await? else { return Ok(true) };
+    // Only the parent's last entry shows that the start of this archive has not expired.
+    let Some(start) = parent.last.filter(|_| !archive.snapshots.is_empty()) else {
+        return Ok(!archive.snapshots.is_empty());
+    };
+    let revokes: fn(&Entry) -> bool = |entry| {
+        read::operations(entry)
+            .into_iter()
+            .filter_map(|operation| operation.command?.kind)
+            .any(|kind| kind.may_revoke())
+    };
+    Ok(may_have_entry(archive, start, revokes).await?)
 }
 
 /// True if a restorable entry after `index` is wanted, or is only known from a snapshot.

@@ -86,6 +86,8 @@ pub struct Source {
     pub progress: Progress,
     /// Index of the last entry that is expected, for `progress`; 0 if it is unknown.
     expected: u64,
+    /// True if damage in the log ends the history, instead of being an error.
+    stops_at_damage: bool,
 }
 
 /// Restored metadata.
@@ -96,11 +98,13 @@ pub struct Loaded {
     pub reached: Point,
     /// Damage that was found, and did not prevent the restore.
     pub notes: Vec<String>,
+    /// True if damage hides later entries; only `Source::to_last_readable` allows that.
+    pub is_cut_short: bool,
 }
 
 impl Source {
     fn new(archive: Archive, end: End) -> Self {
-        Self { archive, in_first_store: None, end, progress: Progress::default(), expected: 0 }
+        Self { archive, in_first_store: None, end, progress: Progress::default(), expected: 0, stops_at_damage: false }
     }
 
     /// The last moment of a history of which the second store has more than the first.
@@ -126,6 +130,11 @@ impl Source {
             end.last = [end.last, parent.last].into_iter().flatten().min();
             place = parent.place;
         }
+    }
+
+    /// All of this archive that can be read, even if an interrupted restore has chosen an earlier moment.
+    pub(super) fn to_last_readable(&self) -> Self {
+        Self { stops_at_damage: true, ..Self::new(self.archive.clone(), End { moment: Moment::Newest, last: None }) }
     }
 
     /// Shows the progress on standard error.
@@ -154,7 +163,7 @@ impl Source {
             match load(dir, snapshot, &self.progress).await {
                 Ok(state) => {
                     let notes = damage.iter().map(|damage| format!("{damage}; using the snapshot before it")).collect();
-                    return self.advance(Loaded { state, reached: snapshot.point(), notes }).await;
+                    return self.advance(Loaded { state, reached: snapshot.point(), notes, is_cut_short: false }).await;
                 }
                 Err(error) if is_damage(&error) => damage.push(format!("{error:#}")),
                 Err(error) => return Err(error),
@@ -198,6 +207,7 @@ impl Source {
                 Err(error @ read::Error::Store(_)) => {
                     return Err(error).context("the blob store has failed before the end of the archive: try again");
                 }
+                Err(_) if self.stops_at_damage => return Ok(Loaded { is_cut_short: true, ..loaded }),
                 Err(error) => return Err(error).with_context(|| last_good(loaded.reached)),
             }
         }
@@ -262,13 +272,13 @@ impl Loaded {
 
     /// Applies entries; `last` is the moment after them.
     async fn apply(self, entries: Vec<wire::Entry>, last: Point) -> anyhow::Result<Self> {
-        let Self { state, reached, notes } = self;
+        let Self { state, reached, notes, is_cut_short } = self;
         // `position` fails if an entry has raised the feature level above that of this version.
         let apply = move || (state.apply(entries).and_then(|()| state.position().map(drop)), state);
         let applied = spawn_blocking(apply).await;
         let (applied, state) = applied.context("the archived log could not be applied")?;
         applied.with_context(|| format!("restored up to {reached}"))?;
-        Ok(Self { state, reached: last, notes })
+        Ok(Self { state, reached: last, notes, is_cut_short })
     }
 }
 

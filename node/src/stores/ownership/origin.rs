@@ -190,7 +190,12 @@ impl Claim {
         let blobs = &self.ownership.0.blobs;
         let source = Source::find(blobs, place.clone(), Moment::Newest).await?;
         let first = match &source {
-            Some(chosen) if chosen.was_chosen() => return Ok((source, None)),
+            // Only the command keeps the revocations that came after the chosen moment.
+            Some(chosen) if chosen.was_chosen() => {
+                anyhow::bail!(
+                    "the restore of an earlier moment was interrupted: stop this node, and run `flotilla restore` again"
+                )
+            }
             Some(source) => source.archive.clone(),
             None => Archive::open(blobs, place.clone()).await?,
         };
@@ -327,11 +332,11 @@ impl Claim {
         let marker = successor.marker();
         let restore = async {
             let loaded = source.advance(loaded).await?;
-            if !ends_conflict && !source.was_chosen() {
+            if !ends_conflict {
                 let continuation = Continuation { parent: source.archive.place.clone(), index: loaded.reached.index };
                 continuation.record(blobs, &Place::from(&marker)).await?;
             }
-            let (reached, hold) = (loaded.reached, (is_chosen || source.was_chosen()).then_some(HOLD));
+            let (reached, hold) = (loaded.reached, is_chosen.then_some(HOLD));
             let restored = successor.take(blobs, loaded, self.me.clone(), hold).await?;
             info!("restored the metadata up to {reached}; the registry continues as cluster {}", marker.cluster_id);
             // An ephemeral owner archives each change before it confirms it.

@@ -96,8 +96,8 @@ impl AdminPage<'_> {
                 }
                 label { "Reason" input type="text" name="reason" value=(self.typed("reason")); }
                 label {
-                    (self.checkbox("ends_secrets")) " Also revoke the robot secrets issued to this account"
-                    small { "Jobs that use these secrets will fail until they are given new ones." }
+                    (self.checkbox("ends_secrets")) " Revoke the robot secrets issued to this account immediately"
+                    small { "Otherwise they can only pull from now on, and are revoked after seven days." }
                 }
                 (confirmation::button("Block", &question, "All its logins and tokens are revoked immediately."))
             }

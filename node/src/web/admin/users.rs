@@ -110,6 +110,7 @@ impl AdminPage<'_> {
                 h2 { "Initial password for " (visible(name)) }
                 p.note.warn { "Copy this password and send it to the user. It will not be shown again." }
                 @if let Some(password) = &credentials.password { (command(&password.0)) }
+                @if let Some(warning) = &credentials.warning { p.note.warn { (crate::web::sentences::message(warning)) } }
                 p {
                     "The user must change it at first sign-in or on "
                     a href=(self.frame.query(password::PATH, &[("user", name)])) { "the password page" } "."

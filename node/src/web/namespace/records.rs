@@ -122,6 +122,7 @@ impl Page<'_> {
                             @if webhook.events.is_empty() { "all" } @else { (webhook.events.join(", ")) }
                         }
                     }
+                    @if webhook.paused { (self.button("Confirm", name, &[("action", "confirm-webhook"), ("name", name)])) }
                     (self.button("Test", name, &[("action", "test-webhook"), ("name", name)]))
                     (self.form_with(
                         &[("action", "delete-webhook"), ("name", name)],

@@ -10,7 +10,11 @@ use flotilla_tests::{
     process::output,
 };
 use futures_util::future::join_all;
-use std::{collections::HashMap, process::Command};
+use std::{
+    collections::{BTreeSet, HashMap},
+    process::Command,
+    time::Instant,
+};
 
 const TOKEN_PREFIX: &str = "secret-refresh-token-";
 
@@ -26,6 +30,12 @@ struct State {
     next_answer: Option<(u16, Value)>,
     /// The answer of `userinfo`; without one, it refuses the token.
     userinfo: Option<Value>,
+    /// The number of refreshes that it answers before it begins a pause of two seconds; `None` for no limit.
+    refreshes_per_window: Option<usize>,
+    paused_until: Option<Instant>,
+    /// `sub` of each answered refresh, and the number of those that came during a pause.
+    refreshed: Vec<String>,
+    rejected: usize,
 }
 
 pub(super) struct Provider {
@@ -42,6 +52,10 @@ impl State {
             "/keys" => (200, json!({"keys": [signer.jwk()]})),
             "/userinfo" => self.userinfo.clone().map_or((401, json!({})), |claims| (200, claims)),
             "/token" if self.is_down => (503, json!({})),
+            "/token" if self.paused_until.is_some_and(|until| Instant::now() < until) => {
+                self.rejected += 1;
+                (429, json!({"errorCode": "E0000047"}))
+            }
             "/token" => {
                 let code = form
                     .get("code")
@@ -52,6 +66,12 @@ impl State {
                 let Some(user) = self.users.get(sub) else {
                     return (400, json!({"error": "invalid_grant", "error_description": form["refresh_token"]}));
                 };
+                if let Some(limit) = self.refreshes_per_window {
+                    self.refreshed.push(sub.to_owned());
+                    if self.refreshed.len().is_multiple_of(limit) {
+                        self.paused_until = Some(Instant::now() + Duration::from_secs(2));
+                    }
+                }
                 let claims =
                     with(json!({"iss": url, "aud": "flotilla", "sub": sub, "exp": now() + 600, "nonce": nonce}), user);
                 let next = format!("{TOKEN_PREFIX}{}", rand::random::<u64>());
@@ -77,7 +97,8 @@ impl Provider {
         let shared = state.clone();
         let server = Mock::start(move |asked| {
             let (status, answer) = shared.lock().answer(&signer, &asked);
-            std::future::ready(reply(status, &[], answer.to_string()))
+            let fields = [("retry-after", "2")];
+            std::future::ready(reply(status, &fields[..usize::from(status == 429)], answer.to_string()))
         });
         Self { server: server.await.unwrap(), state }
     }
@@ -146,6 +167,28 @@ async fn logins_follow_the_provider_by_a_refresh_token_that_stays_secret() {
             output(Command::new("grep").args(["-rqs", text]).arg(cluster.dir().join("store")), LIMIT).await.unwrap();
         assert_eq!(found.status.success(), is_archived, "{text}");
     }
+}
+
+#[tokio::test]
+async fn everybody_is_reviewed_once_despite_a_rate_limit() {
+    const PEOPLE: usize = 12;
+
+    let provider = Provider::start().await;
+    let mut cluster = start(1, provider.auth(json!({"interval": "1h"}))).await;
+    for number in 0..PEOPLE {
+        provider.set(&number.to_string(), &format!("user{number}"), &["team-pay"]);
+        provider.log_in(&cluster.nodes[0], &number.to_string()).await;
+    }
+
+    // A new leader reviews all accounts.
+    cluster.nodes[0].stop().await.unwrap();
+    provider.state.lock().refreshes_per_window = Some(4);
+    cluster.restart(0).await.unwrap();
+    wait_for("the reviews", LIMIT, || async { (provider.state.lock().refreshed.len() >= PEOPLE).then_some(()) }).await;
+
+    let state = provider.state.lock();
+    assert_eq!(BTreeSet::from_iter(&state.refreshed).len(), PEOPLE);
+    assert!(state.rejected < PEOPLE / 2, "{} requests were rejected", state.rejected);
 }
 
 #[tokio::test]
@@ -244,6 +287,7 @@ async fn a_restore_of_an_earlier_moment_keeps_blocks_and_names() {
     assert_eq!(ask_json(node, &["account", "release", "oidc:*"]).await["released"], 1);
     provider.log_in(node, "3").await;
     provider.sign_in(node, "4").await.expect(403).unwrap();
+    node.ask(&["account", "block", "oidc:ann", "--secrets"]).await;
     node.ask(&["account", "release", "oidc:ann"]).await;
     provider.sign_in(node, "1").await.expect(403).unwrap();
     provider.log_in(node, "4").await;
@@ -274,13 +318,9 @@ async fn a_restore_of_an_earlier_moment_gives_no_secret_back_to_a_leaver() {
     }
     let moment = archived(node).await;
 
-    // Three people leave, each in another way. Dora stays, and her robot is deleted by mistake.
+    // Three people leave, each in another way. Dora stays, but her robot is deleted.
     node.ask(&["account", "block", "oidc:ann", "--secrets"]).await;
-    status_says(
-        node,
-        "the robot pay/ann was in use, and its secret was revoked because the user who received it lost access",
-    )
-    .await;
+    status_says(node, "the robot pay/ann was in use, and its secret was revoked").await;
     node.ask(&["account", "block", "oidc:bob"]).await;
     node.ask(&["robot", "rotate", "pay/bob", "--overlap", "0"]).await;
     std::fs::write(&file, format!("dora:{hash}\n")).unwrap();
@@ -288,12 +328,12 @@ async fn a_restore_of_an_earlier_moment_gives_no_secret_back_to_a_leaver() {
     node.ask(&["robot", "delete", "pay/dora"]).await;
     cluster.nodes[0].stop().await.unwrap();
     let (code, said) = cluster.nodes[0].command("restore", &["--set-aside", "--at", &moment]).await;
-    assert!(code == 0 && said.contains("the robot pay/bob that oidc:bob received stays ended"), "{said}");
+    assert!(code == 0 && said.contains("robot pay/bob: its secret no longer works"), "{said}");
     cluster.restart(0).await.unwrap();
 
     let node = &cluster.nodes[0];
     for (name, secret) in &secrets {
-        assert_eq!(may_pull(node, secret).await, *name == "dora", "{name}");
+        assert!(!may_pull(node, secret).await, "{name}");
     }
     let rotated = ask_json(node, &["robot", "rotate", "pay/bob"]).await;
     assert!(may_pull(node, &basic("pay/bob", rotated["secret"].as_str().unwrap())).await);

@@ -9,6 +9,7 @@ use flotilla_tests::{cluster::Node, http::Client, relay::Line};
 use http::Method;
 use rustix::process::Signal;
 use std::{
+    collections::BTreeMap,
     fs,
     io::Write as _,
     path::{Path, PathBuf},
@@ -28,6 +29,7 @@ impl Site {
             first: self.bucket(Store::First).snapshot(),
             second: self.bucket(Store::Second).snapshot(),
             images: self.images.clone(),
+            revocations: self.revocations.clone(),
         });
         self.signal_nodes(Signal::CONT);
     }
@@ -167,23 +169,24 @@ impl Site {
         let has_current_backup = (!is_rolled_back && !is_emptied(Store::First))
             || (self.topology.has_second_store && !is_emptied(Store::Second));
         let has_disk = self.accidents.contains(&Accident::LoseMachines(Share::TwoOfThree));
-        let has_last_changes = self.topology.has_sync_backup && !is_rolled_back && self.loss_of(Store::First).is_none();
+        let has_first_store = !is_rolled_back && self.loss_of(Store::First).is_none();
+        let is_lost = |awaits_backup: bool| {
+            move |expectation, is_in_snapshot: bool| match expectation {
+                Expectation::BackedUp => !(has_current_backup || has_disk || is_in_snapshot),
+                Expectation::Acknowledged | Expectation::Optional => !(awaits_backup && has_first_store),
+            }
+        };
 
-        self.withdraw_promises(|expectation, is_in_snapshot| match expectation {
-            Expectation::BackedUp => !(has_current_backup || has_disk || is_in_snapshot),
-            Expectation::Acknowledged | Expectation::Optional => !has_last_changes,
-        });
+        let snapshot = self.snapshot.as_ref();
+        withdraw(&mut self.images, snapshot.map(|it| &it.images), is_lost(self.topology.has_sync_backup));
+        withdraw(&mut self.revocations, snapshot.map(|it| &it.revocations), is_lost(true));
     }
 
-    /// Makes the images optional for which `is_lost` returns true. It also learns if the snapshot has the image.
+    /// Makes the images and revocations optional for which `is_lost` returns true. It also learns if the snapshot has them.
     pub(super) fn withdraw_promises(&mut self, is_lost: impl Fn(Expectation, bool) -> bool) {
-        for (image, expectation) in &mut self.images {
-            let is_in_snapshot =
-                self.snapshot.as_ref().is_some_and(|it| it.images.get(image) == Some(&Expectation::BackedUp));
-            if is_lost(*expectation, is_in_snapshot) {
-                *expectation = Expectation::Optional;
-            }
-        }
+        let snapshot = self.snapshot.as_ref();
+        withdraw(&mut self.images, snapshot.map(|it| &it.images), &is_lost);
+        withdraw(&mut self.revocations, snapshot.map(|it| &it.revocations), &is_lost);
     }
 
     fn roll_back(&self, store: Store) {
@@ -228,6 +231,19 @@ impl Site {
 
     fn signal_nodes(&mut self, signal: Signal) {
         self.cluster.nodes.iter_mut().for_each(|node| node.process().signal(signal));
+    }
+}
+
+fn withdraw<T: Ord>(
+    promises: &mut BTreeMap<T, Expectation>,
+    snapshot: Option<&BTreeMap<T, Expectation>>,
+    is_lost: impl Fn(Expectation, bool) -> bool,
+) {
+    for (promise, expectation) in promises {
+        let is_in_snapshot = snapshot.is_some_and(|it| it.get(promise) == Some(&Expectation::BackedUp));
+        if is_lost(*expectation, is_in_snapshot) {
+            *expectation = Expectation::Optional;
+        }
     }
 }
 

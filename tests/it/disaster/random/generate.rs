@@ -2,7 +2,8 @@
 
 use super::{
     history::{
-        Accident, BackupObject, Copies, DiskFault, History, Image, Loss, Outage, Share, Step, Store, Topology, Victim,
+        Access, Accident, BackupObject, Copies, DiskFault, History, Image, Loss, Outage, Revocation, Share, Step,
+        Store, Topology, Victim,
     },
     model::Model,
 };
@@ -35,7 +36,38 @@ pub(super) fn history(seed: u64) -> History {
     // Only deletes need them, and they keep an idle cluster busy.
     topology.has_short_delays =
         generator.steps.iter().any(|step| matches!(step, Step::Delete(_) | Step::DeleteAndCollect(_)));
-    with_purges(History { topology, steps: generator.steps }, &mut generator.rng)
+    let history = with_purges(History { topology, steps: generator.steps }, &mut generator.rng);
+    with_revocations(history, &mut generator.rng)
+}
+
+/// Grants access at the start of some incidents, and revokes it right before their first accident. Like the purges, this changes no
+/// seed's accidents.
+fn with_revocations(history: History, rng: &mut StdRng) -> History {
+    const REVOCATIONS: [Revocation; 4] =
+        [Revocation::DeleteRobot, Revocation::RotateSecret, Revocation::EditRobot, Revocation::MakePrivate];
+
+    let mut steps = Vec::new();
+    if !history.topology.has_short_delays && rng.random_bool(0.2) {
+        let access = Access { number: 0, revocation: *REVOCATIONS.choose(rng).unwrap() };
+        steps.extend([Step::Grant(access), Step::RevokeAndRestore(access)]);
+    }
+
+    for (number, incident) in (1..).zip(history.steps.split_inclusive(|step| *step == Step::Recover)) {
+        let first_accident = incident.iter().position(|step| matches!(step, Step::Accident(_))).unwrap();
+        let (work, accidents) = incident.split_at(first_accident);
+        let access = Access { number, revocation: *REVOCATIONS.choose(rng).unwrap() };
+        let revoke = match accidents[0] {
+            Step::Accident(Accident::LoseAllDisks | Accident::LoseMachines(_)) => Step::RevokeWithinLag(access),
+            _ => Step::Revoke(access),
+        };
+
+        if rng.random_bool(0.7) {
+            steps.extend([&[Step::Grant(access)], work, &[revoke], accidents].concat());
+        } else {
+            steps.extend(incident);
+        }
+    }
+    History { steps, ..history }
 }
 
 /// Adds an image before some pushes, often with the same layer, and purges it after them. This comes last, so that it changes no seed's accidents.

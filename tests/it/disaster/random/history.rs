@@ -34,6 +34,13 @@ pub(super) enum Step {
     Purge(Image),
     /// Deletes an image, and runs `gc purge`.
     DeleteAndEmptyTrash(Image),
+    /// Lets one more caller pull a private image.
+    Grant(Access),
+    Revoke(Access),
+    /// A revocation that the next accident follows at once.
+    RevokeWithinLag(Access),
+    /// A revocation, and then a restore of the time before it.
+    RevokeAndRestore(Access),
     /// Takes a snapshot of all disks and stores, for a rollback before the next [`Step::Recover`].
     Snapshot,
     /// A planned `store switch`.
@@ -51,6 +58,22 @@ pub(super) struct Image {
     pub(super) tag: u8,
     pub(super) repository: u8,
     pub(super) layer: u8,
+}
+
+/// The access of one caller to a repository of its own, with the way in which it is revoked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Access {
+    pub(super) number: u8,
+    pub(super) revocation: Revocation,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Revocation {
+    DeleteRobot,
+    RotateSecret,
+    EditRobot,
+    /// The caller is anonymous.
+    MakePrivate,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

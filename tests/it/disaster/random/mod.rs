@@ -1,16 +1,18 @@
-//! Random histories of pushes, deletes and accidents on real nodes and mock buckets, checked against these promises:
+//! Random histories of pushes, deletes, grants, revocations and accidents on real nodes and mock buckets, checked against these promises:
 //!
 //! 1. After detection has settled, `healthy` means that each acknowledged image can be pulled, and that the drill of each store
 //!    passes.
 //! 2. Following the advice of `status` leads back to `healthy`.
 //! 3. What a surviving copy holds is served, or reported as lost.
 //! 4. After a disaster, one node and one whole store still serve pulls.
+//! 5. Once a revocation has succeeded, no node serves that caller again, unless all copies of the change are lost.
 //!
 //! The `operator` carries out the remedies in `status`. After damage to a single object, it also runs `verify --hash`.
 //!
 //! To add an accident, give it a variant in `history`, a rule in `model`, a weight in `generate`, and an effect in `accidents`.
 //! `tests/README.md` describes the variables that choose seeds.
 
+mod access;
 mod accidents;
 mod client;
 mod deadlines;
@@ -110,6 +112,19 @@ async fn take_step(site: &mut Site, step: Step) -> Result<(), Violation> {
             site.delete(image).await;
             site.node().ask(&["gc", "purge", "--yes"]).await;
         }
+        Step::Grant(access) => site.grant(access).await,
+        Step::Revoke(access) => site.revoke(access).await,
+        Step::RevokeWithinLag(access) => {
+            if !site.is_within_lag {
+                site.wait_for_backups().await;
+            }
+            site.revoke(access).await;
+            site.is_within_lag = true;
+        }
+        Step::RevokeAndRestore(access) => {
+            site.revoke_and_restore(access).await;
+            oracle::check_recovery(site).await?;
+        }
         Step::Snapshot => site.take_snapshot().await,
         Step::Switch => site.switch().await,
         Step::Accident(accident) => {
@@ -178,9 +193,10 @@ async fn the_promises_hold_in_each_history() {
 }
 
 #[test]
-fn the_fixed_seeds_have_both_kinds_of_purges() {
+fn the_fixed_seeds_have_each_kind_of_purge_and_revocation() {
     let histories: String = FIXED_SEEDS.iter().map(|(seed, _)| generate::history(*seed).to_string()).collect();
-    assert!(histories.contains("Purge(") && histories.contains("DeleteAndEmptyTrash("), "{histories}");
+    let steps = ["Purge(", "DeleteAndEmptyTrash(", "Revoke(", "RevokeWithinLag(", "RevokeAndRestore("];
+    assert!(steps.iter().all(|step| histories.contains(step)), "{histories}");
 }
 
 /// A change of the generator or of `rand` gives each seed another history.

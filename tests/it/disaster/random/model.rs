@@ -1,7 +1,7 @@
 //! The rules that say which steps may follow each other. They leave out histories that are impossible, and those whose recovery
 //! needs a person's judgement, such as the choice of an earlier restore point.
 
-use super::history::{Accident, Copies, History, Image, Outage, Share, Step, Store, Topology};
+use super::history::{Access, Accident, Copies, History, Image, Outage, Share, Step, Store, Topology};
 
 impl History {
     pub(super) fn is_valid(&self) -> bool {
@@ -17,13 +17,22 @@ pub(super) struct Model {
     pub(super) images: Vec<Image>,
     /// The accidents since the last recovery.
     pub(super) accidents: Vec<Accident>,
+    /// The access that was granted since the last recovery, and not revoked. An accident may take a grant.
+    granted: Vec<Access>,
     has_snapshot: bool,
     stopped_nodes: usize,
 }
 
 impl Model {
     pub(super) fn new(topology: Topology) -> Self {
-        Self { topology, images: Vec::new(), accidents: Vec::new(), has_snapshot: false, stopped_nodes: 0 }
+        Self {
+            topology,
+            images: Vec::new(),
+            accidents: Vec::new(),
+            granted: Vec::new(),
+            has_snapshot: false,
+            stopped_nodes: 0,
+        }
     }
 
     /// Takes the step if it is allowed, and returns whether it was.
@@ -44,6 +53,12 @@ impl Model {
                 is_calm && self.topology.has_short_delays && self.images.contains(&image)
             }
             Step::Purge(image) | Step::DeleteAndEmptyTrash(image) => is_calm && self.images.contains(&image),
+            Step::Grant(_) => is_calm,
+            Step::Revoke(access) | Step::RevokeWithinLag(access) => is_calm && self.granted.contains(&access),
+            // With short delays, the time would leave the backup window.
+            Step::RevokeAndRestore(access) => {
+                is_calm && self.granted.contains(&access) && !self.has_snapshot && !self.topology.has_short_delays
+            }
             Step::Snapshot => is_calm && !self.has_snapshot,
             Step::Switch => is_calm && !self.has_snapshot && self.topology.has_second_store,
             Step::Accident(accident) => self.is_possible(accident) && self.can_recover_from(accident),
@@ -121,6 +136,10 @@ impl Model {
             | Step::DeleteAndCollect(image)
             | Step::Purge(image)
             | Step::DeleteAndEmptyTrash(image) => self.images.retain(|other| *other != image),
+            Step::Grant(access) => self.granted.push(access),
+            Step::Revoke(access) | Step::RevokeWithinLag(access) | Step::RevokeAndRestore(access) => {
+                self.granted.retain(|other| *other != access)
+            }
             Step::Snapshot => self.has_snapshot = true,
             Step::Switch => {}
             Step::Accident(accident) => {

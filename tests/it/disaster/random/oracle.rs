@@ -27,6 +27,7 @@ pub(super) enum Promise {
     AdviceLeadsToHealthy,
     SurvivingCopyIsServed,
     PullsContinue,
+    RevocationIsFinal,
 }
 
 #[derive(Debug)]
@@ -131,7 +132,9 @@ async fn check_health_is_true(site: &mut Site, operator: &mut Operator) -> Resul
             let has_settled = start.elapsed() > DETECTION;
             match check_health(site, &position).await {
                 Ok(()) => return Ok(()),
-                Err(violation) if has_settled => return Err(violation),
+                Err(violation) if has_settled || violation.promise == Promise::RevocationIsFinal => {
+                    return Err(violation);
+                }
                 Err(_) => _ = polls.tick().await,
             }
         }
@@ -163,7 +166,11 @@ pub(super) async fn check_pulls_resume(site: &mut Site) -> Result<(), Violation>
         let result = pull_backed_up_images(site).await;
         let is_late = start.elapsed() > in_time(PULLS_RESUME);
         match result {
-            Err(violation) if violation.promise == Promise::SurvivingCopyIsServed => return Err(violation),
+            Err(violation)
+                if [Promise::SurvivingCopyIsServed, Promise::RevocationIsFinal].contains(&violation.promise) =>
+            {
+                return Err(violation);
+            }
             Err(violation) if is_late => return Err(Violation { promise: Promise::PullsContinue, ..violation }),
             Err(_) => {}
             Ok(()) if is_late => return Err(Promise::PullsContinue.violated(anyhow!("it took {:?}", start.elapsed()))),
@@ -181,7 +188,11 @@ async fn pull_backed_up_images(site: &mut Site) -> Result<(), Violation> {
     for (image, _) in site.images.iter().filter(|(_, expectation)| **expectation == Expectation::BackedUp) {
         check_pull(site, &address, *image).await?;
     }
-    Ok(())
+    check_revocations(site, &address).await
+}
+
+async fn check_revocations(site: &Site, address: &str) -> Result<(), Violation> {
+    site.ensure_revocations_hold(address).await.map_err(|error| Promise::RevocationIsFinal.violated(error))
 }
 
 /// No drill can pass on a store that is down, so `status` must stop saying `healthy`.
@@ -245,6 +256,7 @@ async fn check_health(site: &Site, position: &LogPosition) -> Result<(), Violati
     }
 
     for node in &site.cluster.nodes {
+        check_revocations(site, &node.http).await?;
         for image in site.images.keys() {
             check_pull(site, &node.http, *image).await?;
         }

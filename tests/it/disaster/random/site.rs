@@ -3,7 +3,7 @@
 use super::{
     accidents::fault_flag,
     client::{self, Pulled, Pushed},
-    history::{Accident, BackupObject, DiskFault, History, Image, Step, Store, Topology},
+    history::{Access, Accident, BackupObject, DiskFault, History, Image, Step, Store, Topology},
 };
 use crate::disaster::{Bucket, LIMIT, bucket, start_with};
 use anyhow::{Context as _, Result, ensure};
@@ -28,7 +28,7 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(15);
 const SHORT_DELAYS: &str =
     "unsafedelays: true, grace: 12s, promise: 8s, deletedelay: 4s, sweepdelay: 4s, breaker: 'off'";
 
-/// A client's expectation of an image.
+/// A client's expectation of an image, or of a revocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expectation {
     /// Its push was acknowledged, and all stores have had it.
@@ -52,6 +52,7 @@ pub(super) struct Snapshot {
     pub(super) first: bucket::Snapshot,
     pub(super) second: bucket::Snapshot,
     pub(super) images: Expectations,
+    pub(super) revocations: BTreeMap<Access, Expectation>,
 }
 
 /// A bucket, and its section of the configuration.
@@ -74,6 +75,9 @@ pub(super) struct Site {
     first: Mount,
     second: Mount,
     pub(super) images: Expectations,
+    /// The header `Authorization` of each caller; `None` for an anonymous one.
+    pub(super) logins: BTreeMap<Access, Option<String>>,
+    pub(super) revocations: BTreeMap<Access, Expectation>,
     /// The accidents since the last recovery.
     pub(super) accidents: Vec<Accident>,
     pub(super) snapshot: Option<Snapshot>,
@@ -121,6 +125,8 @@ impl Site {
             first,
             second,
             images: Expectations::new(),
+            logins: BTreeMap::new(),
+            revocations: BTreeMap::new(),
             accidents: Vec::new(),
             snapshot: None,
             lost_machines: BTreeSet::new(),
@@ -280,7 +286,8 @@ impl Site {
         wait_for("the backups", LIMIT, || ready(self.ensure_backups_reach(&position).ok())).await;
 
         self.backed_up = position;
-        for expectation in self.images.values_mut().filter(|expectation| **expectation == Expectation::Acknowledged) {
+        let expectations = self.images.values_mut().chain(self.revocations.values_mut());
+        for expectation in expectations.filter(|expectation| **expectation == Expectation::Acknowledged) {
             *expectation = Expectation::BackedUp;
         }
     }

@@ -51,7 +51,7 @@ impl Provider {
             None => fields.push(("client_id", id)),
         }
 
-        let reply = send(issuer, request, form(&fields)).await.map_err(|error| match error.downcast_ref() {
+        let reply = self.send(issuer, request, form(&fields)).await.map_err(|error| match error.downcast_ref() {
             Some(flotilla_client::Error::Exchange { .. }) => error.context(Unanswered),
             _ => error,
         })?;
@@ -84,13 +84,23 @@ impl Provider {
         let token = tokens["access_token"].as_str().unwrap_or_default();
         let request = Request::get(endpoint(issuer, "userinfo_endpoint")?)
             .header(header::AUTHORIZATION, format!("Bearer {token}"));
-        let reply = send(issuer, request, String::new()).await?;
+        let reply = self.send(issuer, request, String::new()).await?;
         if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
             debug!("only the identity token counts: {}", reply.describe([token]));
             return Ok(None);
         }
         ensure!(reply.is_success(), reply.describe([token]));
         Ok(Some(reply.json))
+    }
+
+    async fn send(&self, issuer: &Issuer, request: Builder, body: String) -> anyhow::Result<Reply> {
+        let request = request.header(header::ACCEPT, "application/json").header(header::USER_AGENT, "flotilla");
+        let request = request.body(Body::from(Bytes::from(body))).context("the provider has sent an unusable token")?;
+        let url = request.uri().to_string();
+        let answer = async { issuer.client.send(request).await?.read(DOCUMENT_BYTES_MAX).await };
+        let answer = answer.await.with_context(|| url.clone())?;
+        self.rate_limit.note(&answer);
+        Ok(Reply { url, status: answer.status, json: serde_json::from_slice(&answer.body).unwrap_or_default() })
     }
 }
 
@@ -125,13 +135,4 @@ pub(super) fn endpoint(issuer: &Issuer, name: &str) -> anyhow::Result<String> {
 
 pub(super) fn form(fields: &[(&str, &str)]) -> String {
     Serializer::new(String::new()).extend_pairs(fields).finish()
-}
-
-async fn send(issuer: &Issuer, request: Builder, body: String) -> anyhow::Result<Reply> {
-    let request = request.header(header::ACCEPT, "application/json").header(header::USER_AGENT, "flotilla");
-    let request = request.body(Body::from(Bytes::from(body))).context("the provider has sent an unusable token")?;
-    let url = request.uri().to_string();
-    let answer = async { issuer.client.send(request).await?.read(DOCUMENT_BYTES_MAX).await };
-    let answer = answer.await.with_context(|| url.clone())?;
-    Ok(Reply { url, status: answer.status, json: serde_json::from_slice(&answer.body).unwrap_or_default() })
 }

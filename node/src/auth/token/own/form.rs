@@ -41,6 +41,9 @@ pub(super) struct Payload {
     pub(super) access: Vec<Resource>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) flt_for: Option<Proof>,
+    /// `Person.generation` of the user's account. Each block raises it, so that unblocking revives no token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) flt_gen: Option<u64>,
 }
 
 /// Checks that the header has exactly the form that this program writes.

@@ -138,6 +138,15 @@ impl Issuer {
         let key = known.signing().ok_or_else(|| metadata::Error::NoQuorum("no key to sign tokens".to_owned()))?;
         let Settings { cluster_id, service, life, .. } = &self.settings;
         let now = clock::wall_ms() / 1_000;
+        let generation = match subject.filter(|_| !matches!(proof, Some(Proof::Robot { .. } | Proof::Workload { .. })))
+        {
+            Some(name) => {
+                // A block may have overtaken this request.
+                let account = self.metadata.view()?.person(name)?.unwrap_or_default();
+                Some(account.generation.saturating_sub(account.block.is_some().into()))
+            }
+            None => None,
+        };
         let payload = Payload {
             iss: cluster_id.clone(),
             aud: service.clone(),
@@ -148,6 +157,7 @@ impl Issuer {
             flt_exp: known.mono.saturating_add(millis(*life + SLACK)),
             access,
             flt_for: proof,
+            flt_gen: generation,
         };
         let token = key.sign(&payload);
         if token.len() > super::TOKEN_BYTES_MAX {
@@ -177,7 +187,17 @@ impl Issuer {
         if known.mono >= payload.flt_exp || self.metadata.degraded().is_some() && is_overdue() {
             return Err(TokenError::Expired);
         }
+        if self.predates_lifted_block(&payload).map_err(unavailable)? {
+            return Err(TokenError::Expired);
+        }
         Ok(Claims { subject: payload.sub.map(Into::into), access: payload.access, proof: payload.flt_for })
+    }
+
+    /// While a block lasts, `Access` rejects the token and names that reason.
+    fn predates_lifted_block(&self, payload: &Payload) -> Result<bool, metadata::Error> {
+        let (Some(name), Some(generation)) = (&payload.sub, payload.flt_gen) else { return Ok(false) };
+        let account = self.metadata.view()?.person(name)?;
+        Ok(account.is_some_and(|account| account.block.is_none() && account.generation > generation))
     }
 
     /// Replaces the signing key if it is old enough, or creates the first one. Returns true if it added a key. Any node may call

@@ -48,6 +48,7 @@ fn payload() -> Payload {
         flt_exp: u64::MAX,
         access: vec![],
         flt_for: None,
+        flt_gen: None,
     }
 }
 

@@ -182,7 +182,11 @@ impl Archiver {
 
     /// Reason why the registry could not be restored with all its changes now. Only the leader knows it.
     pub fn problem(&self) -> Option<String> {
+        // Its author was told to watch for this problem, so it must appear at once.
+        let lacks_revocation =
+            self.destination.is_primary() && self.raft.archived().is_some_and(|it| it.lacks_revocation());
         let is_behind = match self.lag()? {
+            _ if lacks_revocation => true,
             Lag::Known(lag) => lag > FAILING_MAX,
             Lag::UnknownSince(since) => since.elapsed() > FAILING_MAX,
         };

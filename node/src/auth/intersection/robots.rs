@@ -36,7 +36,9 @@ pub(crate) fn intersect_robot(
         if cluster.feature_level >= REVOCATION_LEVEL {
             secret.grace_until_wall = same.grace_until_wall;
         }
-        if let Some(left) = time_left(&wire::RobotSecret { grace_until_wall: None, ..same.clone() }, other_mono) {
+        let has_other_end = (same.until_mono, same.until_wall) != (secret.until_mono, secret.until_wall);
+        let left = time_left(&wire::RobotSecret { grace_until_wall: None, ..same.clone() }, other_mono);
+        if let Some(left) = left.filter(|_| has_other_end) {
             end_after(secret, left, cluster);
         }
     }

@@ -82,6 +82,9 @@ impl Page<'_> {
                 Ok(warning) => typed.warning = warning,
                 Err(refusal) => error = Some(refusal),
             }
+        } else {
+            // Like every page of a repository, the form is only for those who may see that repository.
+            self.repository(name).await?;
         }
         self.show(error, move |frame, failure| pages::tag(frame, &typed, failure)).await
     }

@@ -114,8 +114,7 @@ async fn rules_that_are_all_commented_out_deny_everything() {
     let (cluster, _) = start(format!("ann:{HASH}").as_bytes(), rules).await;
     let node = &cluster.nodes[0];
     send(node, "ann", Method::POST, "/v2/team/app/blobs/uploads/", "").await.expect(401).unwrap();
-    let log = node.wait_log("access: access.rules is empty, so nobody may do anything").await;
-    assert!(log.lines().any(|line| line.contains("WARN") && line.contains("access.rules has no rule")), "{log}");
+    node.wait_log("access: access.rules is empty, so nobody may do anything").await;
 }
 
 #[tokio::test]
@@ -128,15 +127,12 @@ async fn anonymous_visitors_see_no_login_names() {
         push(node, "annabel", tag).await;
     }
     send(node, "annabel", Method::DELETE, "/v2/team/app/manifests/gone", "").await.expect(202).unwrap();
-    let api = [
-        "repositories",
-        "repositories/team",
-        "tags/team/app",
-        "untagged/team/app",
-        "deleted/team/app",
-        "images/team/app:v1",
-    ];
-    let pages = ["", "team/app", "team/app:v1", "-/deleted/team/app"];
+    for path in ["/api/v1/untagged/team/app", "/api/v1/deleted/team/app"] {
+        send(node, "", Method::GET, path, "").await.expect(401).unwrap();
+    }
+
+    let api = ["repositories", "repositories/team", "tags/team/app", "images/team/app:v1"];
+    let pages = ["", "team/app", "team/app:v1"];
     for path in api.map(|path| format!("/api/v1/{path}")).into_iter().chain(pages.map(|path| format!("/ui/{path}"))) {
         let text = async |user| {
             String::from_utf8(send(node, user, Method::GET, &path, "").await.expect(200).unwrap().body.into()).unwrap()

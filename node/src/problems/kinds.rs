@@ -46,7 +46,7 @@ kinds! {
     PASSWORD_FILE_EMPTY = "files", Warning, "add a user with htpasswd -B, or remove auth.htpasswd; see docs/users.md";
     WORKLOADS = "workloads", Warning, "check that the node can reach the issuer; see docs/workloads.md";
     ACCOUNTS = "accounts", Warning, "remove the cause, or block these accounts; see docs/accounts.md";
-    LEAVERS = "accounts", Warning, "replace the webhook, or assign other owners; see docs/teams.md";
+    LEAVERS = "accounts", Warning, "confirm or delete the webhook, or assign other owners; see docs/teams.md";
     LOGIN_LIMIT = "logins", Warning, "find the caller in flotillactl login list, and revoke its logins; see docs/workloads.md";
     ROBOTS = "robots", Warning, "run flotillactl robot rotate and store the new secret, or delete the robot; see docs/robots.md";
     LOAD = "load", Warning, "run flotillactl top; then set a rate limit, raise the limit or add nodes; see docs/scaling.md";

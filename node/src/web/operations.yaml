@@ -719,6 +719,11 @@ components:
           type:
           - array
           - 'null'
+        warning:
+          description: Set if a rotation is in effect, but has not reached the metadata backup.
+          type:
+          - string
+          - 'null'
       required:
       - name
       - allow
@@ -4184,6 +4189,11 @@ components:
             name: ''
             password_changed: null
           description: The user.
+        warning:
+          description: Set if a reset is in effect, but has not reached the metadata backup.
+          type:
+          - string
+          - 'null'
       type: object
     OpVerdict:
       description: Answer to [`CheckAccess`].
@@ -4259,7 +4269,7 @@ components:
       description: A webhook of a namespace.
       properties:
         added_by:
-          description: The user who has added it.
+          description: The user who has added it, or confirmed it last.
           type: string
         chat:
           description: True if it sends chat messages.
@@ -4286,6 +4296,10 @@ components:
         origin:
           description: Scheme, host and port of its receiver.
           type: string
+        paused:
+          default: false
+          description: True if that user has lost their access. It then sends nothing until an owner confirms it.
+          type: boolean
         problem:
           description: The reason why it cannot send.
           type:
@@ -4729,6 +4743,37 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Accepts a pairing from an earlier release whose account may not pair sites.
+  /operations/ConfirmWebhook:
+    post:
+      description: Needs the permission `own` for `namespace`.
+      operationId: opConfirmWebhook
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                name:
+                  description: Name of the webhook.
+                  type: string
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+              required:
+              - namespace
+              - name
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Makes the caller responsible for a webhook. That resumes one which is paused because the user who added it has lost their access.
   /operations/CreateNamespace:
     post:
       description: Needs a place in `admins` of the policy.
@@ -5079,7 +5124,7 @@ paths:
       summary: Ends logins.
   /operations/Explain:
     post:
-      description: Needs a login, and the permission `pull` for `repository` or `what`.
+      description: Needs a login, and the permission `push` or `delete` for `repository` or `what`.
       operationId: opExplain
       requestBody:
         content:
@@ -5641,7 +5686,7 @@ paths:
         again while the answer is [`Storage::pending`].
   /operations/GetTrash:
     post:
-      description: Needs a login, and the permission `pull` for `repository`.
+      description: Needs a login, and the permission `push` or `delete` for `repository`.
       operationId: opGetTrash
       requestBody:
         content:
@@ -6921,6 +6966,9 @@ paths:
             schema:
               additionalProperties: false
               properties:
+                allow_blocked:
+                  description: Set the tag even if a trust rule would block its pulls.
+                  type: boolean
                 from:
                   description: The image, like `dev/api:v1` or `dev/api@sha256:…`.
                   type: string

@@ -69,14 +69,14 @@ async fn a_policy_keeps_nodes_with_an_open_configuration_closed() {
 
     // After a restore of a moment at which everybody had access.
     let (code, said) = cluster.nodes[0].command("restore", &["--set-aside", "--at", &before]).await;
-    assert!(code == 0 && said.contains("the last one stays in force") && said.contains("There is no robot"), "{said}");
+    assert!(code == 0 && said.contains("only grants what the configuration did"), "{said}");
     cluster.restart(0).await.unwrap();
     is_closed(&cluster.nodes[0]).await;
     assert!(!may_pull(&cluster.nodes[0], &secret).await);
     assert!(
         apply(&cluster.nodes[0], "rules: [{repositories: 'pay/*', users: $all, rights: pull}]")
             .await
-            .contains("version 2")
+            .contains("version 3")
     );
     assert!(may_pull(&cluster.nodes[0], "").await);
     // docker only sends a password if it is asked for one.

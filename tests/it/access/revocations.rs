@@ -93,7 +93,13 @@ async fn a_restore_allows_only_what_both_times_allow() {
     assert!(may_pull(node, &edited).await && !may_push(node, &edited).await);
     assert!(may_push(node, &ann).await && may_push(node, &untouched).await && may_push(node, &later).await);
     let policy = node.ask(&["policy", "get"]).await;
-    assert!(policy.contains(&digest) && !policy.contains("eve") && !policy.contains("root"), "{policy}");
+    assert!(policy.contains(&digest) && !policy.contains("root"), "{policy}");
+
+    // At the restored time, eve could pull like everybody, and do no more.
+    let policy: Value = serde_yaml_ng::from_str(&policy).unwrap();
+    let names_eve = |value: &Value| value.to_string().contains("eve");
+    let mut rules_of_eve = policy["rules"].as_array().unwrap().iter().filter(|rule| names_eve(rule));
+    assert!(!names_eve(&policy["admins"]) && rules_of_eve.all(|rule| rule["rights"] == json!(["pull"])), "{policy}");
 
     // The revocations were the mistake.
     restore(&mut cluster, &["--cluster", original, "--at", &before, "--undo-revocations"]).await;
@@ -260,9 +266,10 @@ async fn a_held_standby_applies_removals_and_no_additions() {
         wait_for("the standby", LIMIT, || async { (may_pull(standby, caller).await == is_allowed).then_some(()) }).await
     };
     let until_held = async |count: u64| {
-        let is_reached = |status: Value| status["rules"][0]["held"] == count && status["rules"][0]["waiting"] == 0;
         wait_for("the rule", LIMIT, || async {
-            is_reached(ask_json(home, &["replication", "status"]).await).then_some(())
+            let printed = home.operate(&["replication", "status", "--json"], LIMIT).await.unwrap().stdout;
+            let rule = serde_json::from_slice::<Value>(&printed).unwrap()["rules"][0].take();
+            (rule["held"] == count && rule["waiting"] == count).then_some(())
         })
         .await
     };

@@ -199,8 +199,17 @@ async fn a_restore_to_an_earlier_time_revives_no_user_and_no_password() {
 
     cluster.nodes[0].stop().await.unwrap();
     let (code, page) = cluster.nodes[0].command("restore", &["--force", "--set-aside", "--at", &before]).await;
-    assert!(code == 0 && page.contains("and these changes stay") && page.contains("sam is disabled"), "{page}");
+    assert_eq!(code, 0, "{page}");
+    for blocked in
+        ["ann: it is blocked, because the password was changed", "sam: it is blocked, because the name belonged"]
+    {
+        assert!(page.contains(blocked), "{page}");
+    }
     cluster.restart(0).await.unwrap();
+
+    // An intruder may have set the new password.
+    get(&cluster.nodes[0], &new, "/v2/").await.expect(401).unwrap();
+    cluster.nodes[0].ask(&["user", "enable", "ann"]).await;
     for (authorization, status) in [(&new, 200), (&old, 401), (&removed, 401), (&namesake, 401)] {
         get(&cluster.nodes[0], authorization, "/v2/").await.expect(status).unwrap();
     }
@@ -251,7 +260,8 @@ async fn an_admin_can_lock_users_out_while_the_disk_is_full() {
     node.wait_log("is full").await;
     assert!(refusal(node, "robot create ci --allow team/**:pull").await.contains("full"));
 
-    node.ask(&["account", "block", "ann"]).await;
+    // The metadata backup is on the same volume.
+    assert!(refusal(node, "account block ann").await.contains("has not reached the metadata backup"));
     until_all_answer(nodes, &ann, 401).await;
     node.ask(&["user", "reset", "bob"]).await;
     until_all_answer(nodes, &bob, 401).await;

@@ -75,8 +75,8 @@ async fn the_guard_outlasts_the_cleanup_and_is_written_again_or_reported() {
     wait_for("the problem", LIMIT, || async { is_reported().await.then_some(()) }).await;
 
     is_read_only.store(false, Ordering::SeqCst);
+    wait_for("the guard", LIMIT, || async { (guard_files() == 2).then_some(()) }).await;
     wait_for("the end of the problem", LIMIT, || async { (!is_reported().await).then_some(()) }).await;
-    assert_eq!(guard_files(), 2);
 }
 
 /// Adopts a registry:2 that keeps running, and tags an image in Flotilla that has no tag there.

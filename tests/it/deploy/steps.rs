@@ -99,12 +99,13 @@ async fn each_further_feature_leaves_the_clients_working() {
     let _narrow = nginx(narrow, &cluster, "").await;
     let _guarded =
         nginx(guarded, &cluster, &format!("auth_basic registry; auth_basic_user_file {};", users.display())).await;
+    let public = json!({"repositories": "public/**", "users": "$all", "rights": "pull"});
     let mut site = Site {
         docker: Dockerd::start().await.unwrap(),
         containerd: Containerd::start().await.unwrap(),
         proxies: [haproxy.listen.clone(), format!("127.0.0.1:{narrow}"), format!("127.0.0.1:{guarded}")],
         cluster,
-        policy: json!({"rules": [{"repositories": "**", "users": "$all", "rights": ["push", "delete"]}]}),
+        policy: json!({"rules": [{"repositories": "**", "users": "$all", "rights": ["push", "delete"]}, public]}),
         known_images: Vec::new(),
     };
     for image in [format!("{}/public/os:v1", haproxy.listen), format!("{}/library/tool:v1", hub.nodes[0].http)] {
@@ -129,8 +130,7 @@ async fn each_further_feature_leaves_the_clients_working() {
 
     let private = json!({"repositories": "**", "users": "ann", "rights": "push"});
     site.set("rules", json!([private])).await;
-    let plan =
-        site.set("rules", json!([private, {"repositories": "public/**", "users": "$all", "rights": "pull"}])).await;
+    let plan = site.set("rules", json!([private, public])).await;
     assert!(plan.contains("tokens from /v2/token"), "{plan}");
     site.check("public").await;
 

@@ -65,6 +65,9 @@ const READS: &str = "
 /// The reads that succeed for everybody. A token without a login has no permission.
 const OPEN_READS: [&str; 3] = ["Route::Root", "Route::Probe", "Route::Token"];
 
+/// Paths that only tell callers who they are. Without `auth`, they need no login.
+const ABOUT_CALLER: [&str; 3] = ["/ui/-/me", "/api/v1/operations/GetCaller", "/api/v1/operations/GetOwnAccess"];
+
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
@@ -139,6 +142,7 @@ impl Registry {
         let state = async || [node.ask(&["events", "--json"]).await, node.ask(&["policy", "get"]).await];
         let before = state().await;
 
+        let has_auth = fs::read_to_string(&node.config).unwrap().contains("\nauth: ");
         let mut flaws = Vec::new();
         let own_fields =
             [("content-type", "application/json"), ("sec-fetch-site", "same-origin"), ("flotilla-pushed", "?")];
@@ -153,6 +157,7 @@ impl Registry {
             let is_absent =
                 ["no such endpoint", "Page not found", "through a proxy"].iter().any(|it| text(&answer).contains(it));
             let is_refused = routes::is_refusal(&answer) || is_absent || answer.status == 301;
+            let may_succeed = may_succeed || !has_auth && ABOUT_CALLER.contains(&path);
             if !is_refused && !may_succeed || text(&answer).contains(SECRET_TAG) {
                 flaws.push(format!("{request}: {} {:.200}", answer.status, text(&answer)));
             }

@@ -97,10 +97,12 @@ async fn nobody_keeps_or_inherits_a_right_or_an_event() {
     // ann leaves, and the policy drops her.
     directory.change(&format!("dn: uid=ann,ou=people,{BASE}\nchangetype: delete\n")).await.unwrap();
     company.run("account block ldap:ann").await;
-    for problem in ["webhook delete pay ann", "namespace transfer pay", "robot pay/ci"] {
+    for problem in ["webhook confirm pay ann", "namespace transfer pay", "robot pay/ci"] {
         status_says(&company.cluster.nodes[0], problem).await;
     }
-    assert!(company.run("account release ldap:ann").await.contains("ldap:ann owns pay"));
+    let release = company.cluster.nodes[0].operate(&["account", "release", "ldap:ann"], LIMIT).await.unwrap();
+    let refusal = String::from_utf8(release.stderr).unwrap();
+    assert!(!release.status.success() && refusal.contains("ldap:ann owns pay"), "{refusal}");
     policy["rules"].as_array_mut().unwrap().pop();
     let plan = apply(&company.cluster.nodes[0], policy.to_string()).await;
     assert!(

@@ -136,6 +136,7 @@ impl Sites {
             reports::assert_includes(&self.ask_home(command).await, released, &format!("{command}: "));
         }
         teams::check_rights(&self.home, &facts.team_robot).await;
+        teams::check_robot_cannot_push(&self.home, &facts.team_robot).await;
         images::check(&self.home, &facts.report).await;
         assert_eq!(self.home.ask("verify --hash").await["differences_all"], 0);
     }
@@ -182,6 +183,7 @@ async fn the_paired_sites_of_each_release_open() {
         // The home is down, so the standby can know its role and the rights only from its own data.
         sites.standby.start().await;
         pairing::check_standby(&sites.standby, &facts.team_robot).await;
+        teams::check_robot_cannot_push(&sites.standby, &facts.team_robot).await;
 
         sites.home.start().await;
         sites.check_home(&facts).await;

@@ -51,10 +51,19 @@ async fn promote(sites: &Sites, tag: &str) {
 }
 
 pub(super) async fn check_rights(registry: &Registry, team_robot: &str) {
-    for member in [&user("ann"), &user("bob"), team_robot] {
+    for member in [&user("ann"), &user("bob")] {
         registry.assert_pushes_only_to_pay(member).await;
     }
     registry.begin_upload(&user("eve"), "pay/api").await.expect(401).unwrap();
+
+    for (path, status) in [("/v2/pay/api/manifests/none", 404), ("/v2/shop/api/manifests/none", 401)] {
+        registry.send(Method::GET, path, &[("authorization", team_robot)], "").await.expect(status).unwrap();
+    }
+}
+
+/// The blocked owner has received the robot's secret. A site that runs an earlier release still lets it push.
+pub(super) async fn check_robot_cannot_push(registry: &Registry, team_robot: &str) {
+    registry.begin_upload(team_robot, "pay/api").await.expect(401).unwrap();
 }
 
 pub(super) async fn check_webhook(sites: &Sites) {

@@ -44,10 +44,10 @@ impl Served {
 
 impl Loader {
     fn served(&self, path: &'static str) -> Served {
-        if !self.is_written(path) {
-            self.has_no_effect(path);
-            return Served::UnlessItBypassesProxy;
+        match self.read::<Option<bool>>(path) {
+            None => Served::UnlessItBypassesProxy,
+            Some(true) => Served::Always,
+            Some(false) => Served::Never,
         }
-        if self.read(path) { Served::Always } else { Served::Never }
     }
 }

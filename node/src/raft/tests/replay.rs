@@ -4,7 +4,7 @@
 //! another order, the node would stop as divergent. `state::tests::replay` in the metadata crate has longer histories.
 
 use crate::{
-    metadata::state::{MemoryTables, Tables as _},
+    metadata::state::{MemoryTables, Tables as _, keys::Table},
     raft::{
         offline::format1::Old,
         storage::{
@@ -17,6 +17,8 @@ use crate::{
     },
 };
 use flate2::read::GzDecoder;
+use flotilla_proto::wire::metadata as wire;
+use prost::Message;
 use std::{
     collections::BTreeSet,
     fs::{self, File},
@@ -27,6 +29,9 @@ use tempfile::TempDir;
 
 /// The release with data format 1, whose state has no history hash.
 const FORMAT_1_RELEASE: &str = "792525d";
+/// With a deleted robot, e437151 also deletes the record of its expiry warning, at every feature level, and so does this version.
+/// These releases did not. From such an entry on, their logs lead to the same records, but to another history hash.
+const WITHOUT_EXPIRY_WARNINGS: [&str; 3] = ["3461b62", "9f36b9c", "166f87b"];
 
 /// The last checkpoint of a node.
 struct Checkpoint {
@@ -81,20 +86,30 @@ fn differences(replayed: &MemoryTables, stored: &MemoryTables) -> Vec<String> {
     differences
 }
 
+fn count_robots(records: &MemoryTables) -> usize {
+    records.keys().filter(|key| key[0] == Table::Robot as u8).count()
+}
+
 /// Applies the whole log in `dir` to empty tables, and compares them with each checkpoint that it passes. Returns their number.
 fn replay(name: &str, dir: &Path, checkpoints: &[Checkpoint]) -> usize {
     let log = LogStore::open(&dir.join("log"), log::Config::default()).unwrap();
     let mut records = MemoryTables::new();
     let mut position = Position::default();
     let mut compared = 0;
+    let lacks_expiry_warnings = WITHOUT_EXPIRY_WARNINGS.iter().any(|release| name.contains(release));
+    let mut has_same_writes = true;
 
     for (index, entry) in (0..).map_while(|index| Some((index, log.entry(index).unwrap()?))) {
+        let robots = count_robots(&records);
         apply_entry(&mut records, &mut position, entry_from_wire(entry).unwrap(), None).unwrap();
+        has_same_writes &= !(lacks_expiry_warnings && count_robots(&records) < robots);
 
         for stored in checkpoints.iter().filter(|stored| stored.position.applied == position.applied) {
             let differences = differences(&records, &stored.records);
             assert!(differences.is_empty(), "{name}: the records differ after entry {index}: {differences:#?}");
-            assert_eq!(position, stored.position, "{name}: the history differs after entry {index}");
+            if has_same_writes {
+                assert_eq!(position, stored.position, "{name}: the history differs after entry {index}");
+            }
             compared += 1;
         }
     }
@@ -122,6 +137,26 @@ fn the_log_of_each_release_leads_to_the_state_and_the_history_hash_that_it_store
     }
 }
 
+fn edited<M: Message + Default>(record: &[u8], edit: impl FnOnce(&mut M)) -> Vec<u8> {
+    let mut message = M::decode(record).unwrap();
+    edit(&mut message);
+    message.encode_to_vec()
+}
+
+/// Format 1 did not number the commits of blobs. Only one node converts its data, so no other can disagree about these numbers.
+fn without_commit_numbers(records: MemoryTables) -> MemoryTables {
+    let clear = |(key, record): (Vec<u8>, Vec<u8>)| {
+        let record = match key[0] {
+            table if table == Table::Cluster as u8 => edited(&record, |it: &mut wire::Cluster| it.commits = 0),
+            table if table == Table::Session as u8 => edited(&record, |it: &mut wire::Session| it.commits = 0),
+            table if table == Table::Blob as u8 => edited(&record, |it: &mut wire::Blob| it.commit = 0),
+            _ => record,
+        };
+        (key, record)
+    };
+    records.into_iter().map(clear).collect()
+}
+
 /// Converts a data directory of format 1, and returns its records.
 async fn convert(dir: &Path) -> MemoryTables {
     let identity = IdentityFile::open_or_format_1(dir).unwrap();
@@ -140,7 +175,7 @@ async fn a_log_of_format_1_leads_to_the_records_that_its_release_stored() {
     // These two were stopped, so their states have their whole logs.
     for node in ["node1", "node2"] {
         fs::remove_dir_all(without_state.path().join(node).join("state")).unwrap();
-        let replayed = convert(&without_state.path().join(node)).await;
+        let replayed = without_commit_numbers(convert(&without_state.path().join(node)).await);
         let stored = convert(&with_state.path().join(node)).await;
         let differences = differences(&replayed, &stored);
         assert!(!stored.is_empty() && differences.is_empty(), "{node}: the records differ: {differences:#?}");

@@ -203,7 +203,7 @@ fn a_mistake_in_a_source_of_people_stops_the_start() {
     let config = load(&secure("userfilter: '(&(a=b)(|(mail={user})(uid={user})))'")).unwrap().config;
     let settings = config.ldap.as_ref().unwrap();
     assert_eq!((settings.group_base.as_str(), settings.name_attribute.as_str()), ("DC=b,dc=c", "mail"));
-    assert!(config.access.tokens.is_some() && config.permissions().starts_with("every user below ou=a"));
+    assert!(config.access.tokens.is_some() && config.permissions().starts_with("users may do nothing until"));
     for valid in
         ["urls: 'ldap://localhost'", "urls: 'ldap://dc.test', starttls: true", "urls: 'ldap://dc.test', insecure: true"]
     {

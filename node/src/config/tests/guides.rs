@@ -196,7 +196,7 @@ const FIELD: &[(&str, &str, &str, &str)] = &[
         "users in the wrong section",
         FILE,
         "HTTP_AUTH_HTPASSWD_PATH=/var/tmp/htpasswd  HTTP_AUTH_HTPASSWD_REALM=realm",
-        "",
+        "clients would need no password",
     ),
     (
         "a mirror for an offline OpenShift",

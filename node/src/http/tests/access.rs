@@ -158,7 +158,7 @@ async fn rules_decide_what_users_may_do() {
 async fn passwords_go_on_where_there_are_tokens() {
     for signer in [Signer::Cluster, Signer::External] {
         let cluster = Cluster::accessed(1, access(Some(signer))).await;
-        check(&cluster, TABLE, "Bearer realm=\"http://registry/auth/token\",service=\"registry\"").await;
+        check(&cluster, TABLE, "Bearer realm=\"https://registry/auth/token\",service=\"registry\"").await;
     }
 }
 
@@ -203,7 +203,7 @@ async fn a_token_of_ours_is_good_for_what_it_says_and_its_subject_may_do() {
 async fn the_challenge_says_what_is_missing() {
     let cluster = Cluster::accessed(1, access(Some(Signer::Cluster))).await;
     let digest = digest_of(b"x");
-    let start = "Bearer realm=\"http://registry/auth/token\",service=\"registry\"";
+    let start = "Bearer realm=\"https://registry/auth/token\",service=\"registry\"";
     let forged = authorization("forged!").unwrap();
     let narrow = authorization("ann!repository:team/app:pull").unwrap();
     for (method, path, sent, rest) in [

@@ -51,7 +51,7 @@ rates:
 #[tokio::test]
 async fn the_index_by_digest_is_filled_beside_changes_after_an_upgrade() {
     let stage = Stage::at_level(&["ann"], 4).await;
-    stage.apply("rules: [{repositories: '**', users: $all, rights: [push, delete]}]").await;
+    stage.apply("rules: [{repositories: ['*', '*/**'], users: $all, rights: [push, delete]}]").await;
     let cluster = &stage.cluster;
     let (image, _) = cluster.push_image("a", "v1", b"layer").await;
     cluster.push_image("b", "v1", b"layer").await;

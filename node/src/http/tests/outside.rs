@@ -342,8 +342,9 @@ async fn a_host_that_is_none_goes_into_no_header() {
 async fn the_realm_of_a_challenge_is_a_whole_address() {
     let proxied: Fields<'_> = &[("x-forwarded-proto", "https"), ("x-forwarded-host", "public:8443")];
     for (keys, at, fields, expected) in [
-        ("", "", &[][..], "http://registry"),
-        ("relativeurls: true", "", &[("host", "registry:5000")], "http://registry:5000"),
+        // A proxy that leaves no trace may have terminated TLS.
+        ("", "", &[][..], "https://registry"),
+        ("relativeurls: true", "", &[("host", "localhost:5000")], "http://localhost:5000"),
         // The proxy is not trusted, so its host is ignored. Its `https` still counts: clients must not send passwords over plain
         // HTTP only because the proxy is not configured.
         ("", "", proxied, "https://registry"),

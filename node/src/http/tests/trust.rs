@@ -18,7 +18,8 @@ use flotilla_proto::{admin::access::Plan, metadata::FEATURE_LEVEL, time::rfc3339
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const OPEN: &str = "groups: {ops: [bob]}\nrules: [{repositories: '**', users: $all, rights: [push, delete]}]";
+/// Below feature level 8, a registry with `auth` refuses this rule for `**`.
+const OPEN: &str = "groups: {ops: [bob]}\nrules: [{repositories: ['*', '*/**'], users: $all, rights: [push, delete]}]";
 const DATABASE: &str = "2025-01-01T00:00:00Z";
 const HOUR: Duration = Duration::from_secs(3_600);
 

@@ -11,8 +11,8 @@ pub(super) const OURS: (&str, &str) = ("sec-fetch-site", "same-origin");
 
 pub(super) fn parts(registry: &Registry, metadata: &Arc<LocalStore>) -> Web {
     Web {
-        ui: Served::UnlessItBypassesProxy,
-        api: Served::UnlessItBypassesProxy,
+        ui: Served::Always,
+        api: Served::Always,
         browser: Browser::new(registry.clone()),
         logins: Some(Logins::new(metadata.clone(), "c")),
         observers: Vec::new(),

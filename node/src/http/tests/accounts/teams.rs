@@ -282,7 +282,7 @@ async fn a_blocked_user_of_the_password_file_is_out_and_their_secrets_are_known(
     page(&cookie).await.expect(303);
     stage.cluster.send(Method::POST, "/ui/-/sign-in", &[OURS], "user=ann&password=secret").await.expect(403);
     stage.rotate(&robot, "ci").await.expect(403);
-    assert_eq!(stage.problems().await.matches("ann has lost their access").count(), 2);
+    assert_eq!(stage.problems().await.matches("ann has lost their access").count(), secrets.len());
     let states: Vec<_> =
         steward.accounts("").await.unwrap().accounts.into_iter().map(|account| account.state).collect();
     assert_eq!(states, ["blocked", "active", "active", "active"]);
@@ -323,7 +323,7 @@ async fn the_secrets_of_a_removed_user_and_a_robot_without_rights_are_problems()
     stage.cluster.access = Arc::new(without_ann.with_state(stage.cluster.metadata.clone(), None));
     assert_eq!(stage.problems().await.matches("ann has lost their access").count(), 2);
     let refusal = stage.cluster.access.steward().unwrap().release("ann").await.unwrap_err();
-    assert!(refusal.to_string().contains("robot secrets that still work"));
+    assert!(refusal.to_string().contains("a secret of the robot old that still works"));
     stage.cluster.metadata.advance(HOUR * 25).unwrap();
     assert_eq!(
         stage.problems().await,

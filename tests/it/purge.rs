@@ -93,6 +93,42 @@ async fn a_leaked_image_is_previewed_confirmed_audited_and_gone() {
 }
 
 #[tokio::test]
+async fn a_tag_that_has_had_several_images_is_refused_with_their_digests() {
+    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let (node, client) = (&cluster.nodes[0], cluster.client());
+    let deleted = push(&client, "team/app", "v1", &[1_001]).await;
+    node.ask(&["delete", "--image", "team/app:v1"]).await;
+    let overwritten = push(&client, "team/app", "v1", &[1_002]).await;
+    let clean = push(&client, "team/app", "v1", &[1_003]).await;
+
+    let message = refusal(node, &["delete", "--purge", "--yes", "team/app:v1"]).await;
+    let listed = Vec::from_iter(message.split("; "));
+    let expected = [(&clean, "has the tag now"), (&overwritten, "no longer has the tag"), (&deleted, "in the trash")];
+    assert_eq!(listed.len(), expected.len(), "{message}");
+    for (item, (digest, state)) in listed.iter().zip(expected) {
+        assert!(item.contains(&format!("team/app@{digest} (pushed 20")) && item.contains(state), "{message}");
+    }
+
+    for digest in [deleted, overwritten] {
+        purge(node, &format!("team/app@{digest}")).await;
+    }
+    assert_eq!(status_of(&client, Method::GET, "team/app", 1_003).await, 200);
+    assert_eq!(purge(node, "team/app:v1").await["image"], format!("team/app@{clean}"));
+}
+
+#[tokio::test]
+async fn a_client_that_may_only_pull_does_not_delay_a_purge() {
+    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let (node, client) = (&cluster.nodes[0], cluster.client());
+    push(&client, "team/app", "leak", &[1_001]).await;
+    apply(node, "rules: [{repositories: '**', users: $all, rights: pull}]").await;
+
+    assert_eq!(status_of(&client, Method::HEAD, "team/app", 1_001).await, 200);
+    let result = purge(node, "team/app:leak").await;
+    assert_eq!([&result["bytes"], &result["waiting_bytes"]], [1_001, 0]);
+}
+
+#[tokio::test]
 async fn a_push_in_progress_at_another_node_keeps_its_layer_through_a_failover() {
     let gc = "gc: {unsafedelays: true, grace: 1h, promise: 20s}\n";
     let mut cluster = Cluster::builder().sections(gc).start().await.unwrap();

@@ -303,6 +303,14 @@ impl Policy {
         is_possible && caller.may_have(Right::Scan) && self.has(caller, Right::Scan, repository)
     }
 
+    /// True if the caller may push to the repository, also when it comes with one of our tokens for pulls.
+    pub(crate) fn may_push(&self, caller: &Caller, repository: &RepositoryName) -> bool {
+        match caller {
+            Caller::Guest(_) => self.permits(caller, Right::Push, repository),
+            _ => caller.may_have(Right::Push) && self.has(caller, Right::Push, repository),
+        }
+    }
+
     /// The repositories that the caller may scan; `None` if there are none. No token gives this right.
     pub fn scanned_by(&self, caller: &Caller) -> Option<Scope> {
         self.scope_of(caller, Right::Scan)

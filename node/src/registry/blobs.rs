@@ -49,7 +49,6 @@ impl Registry {
     /// the link is renewed first, at most once per half of its length.
     pub async fn stat_blob(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Served<Blob>, Error> {
         let name = grant.repository();
-        let request = self.claim_layer(name.as_str(), &digest, Use::Check);
         let find = |view: &View, age| {
             let Some(repository) = view.repository(name)? else { return Ok(None) };
             let Some(blob) = view.blob(repository.id, &digest)?.filter(|blob| !blob.suspect) else { return Ok(None) };
@@ -60,9 +59,16 @@ impl Registry {
         if must_renew && !self.is_degraded() {
             self.touch_link(name, digest).await?;
         }
-        request.confirm();
         let blob = Blob { digest, size: blob.size, segments: Vec::new(), segment_list: blob.segment_list };
         Ok(Served { value: blob, degraded: found.degraded })
+    }
+
+    /// Like [`Registry::stat_blob`], for a caller who may push. A purge then waits for that push before it frees the blob.
+    pub async fn stat_blob_for_push(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Served<Blob>, Error> {
+        let request = self.claim_layer(grant.repository().as_str(), &digest, Use::Check);
+        let blob = self.stat_blob(grant, digest).await?;
+        request.confirm();
+        Ok(blob)
     }
 
     pub(super) async fn touch_link(&self, name: &RepositoryName, digest: Digest) -> Result<(), Error> {

@@ -135,7 +135,7 @@ impl Source for Local {
     }
 
     async fn size(&self, repository: &RepositoryName, digest: Digest) -> Result<Option<u64>, Error> {
-        Ok(found(self.registry.stat_blob(&self.grant(repository), digest).await)?.map(|blob| blob.value.size))
+        Ok(found(self.registry.stat_blob_for_push(&self.grant(repository), digest).await)?.map(|blob| blob.value.size))
     }
 
     async fn read(&self, repository: &RepositoryName, digest: Digest, range: Range<u64>) -> Result<Pieces, Error> {

@@ -7,5 +7,5 @@ mod queues;
 mod trial;
 mod why;
 
-pub use purge::{ImageRefusal, PurgePlan};
+pub use purge::{ImageRefusal, PurgePlan, TagTarget};
 pub use trial::Trial;

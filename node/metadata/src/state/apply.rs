@@ -221,7 +221,7 @@ impl Machine<'_> {
             Command::TrashRepository(command) => self.trash_repository(command),
             Command::UndeleteRepository(command) => self.undelete_repository(command),
             Command::RestoreWithinQuotas(command) => self.restore_within_quotas(command),
-            Command::PurgeImage(command) => self.purge_image(command, &mut Vec::new()),
+            Command::PurgeImage(command) => self.purge_image(command, &mut super::purge::Visited::default()),
             Command::EmptyTrash(command) => self.empty_trash(command),
             Command::FreePurged(command) => self.free_purged(command),
             Command::PurgeCached(command) => self.purge_cached(command),

@@ -41,7 +41,10 @@ pub async fn get(
     }
     let (size, source, degraded) = match is_head {
         true => {
-            let Served { value, degraded } = registry.stat_blob(&grant, digest).await?;
+            let Served { value, degraded } = match request.front.access().policy().may_push(request.caller, name) {
+                true => registry.stat_blob_for_push(&grant, digest).await?,
+                false => registry.stat_blob(&grant, digest).await?,
+            };
             (value.size, None, degraded)
         }
         false => {

@@ -17,7 +17,7 @@ use crate::{
     auth::Delete,
     metadata::{
         View,
-        inspect::{ImageRefusal, PurgePlan},
+        inspect::{ImageRefusal, PurgePlan, TagTarget},
         state::sites,
     },
     workers::pace::backlog_cleared,
@@ -29,7 +29,8 @@ use flotilla_proto::{
         purge::{EmptyTrash, Purge, PurgeImage},
     },
     metadata::{PURGE_LEVEL, WORK_MAX},
-    oci::{Digest, ImageName},
+    oci::{Digest, ImageName, Selector},
+    time::rfc3339,
     wire::metadata as wire,
 };
 use tokio::task::spawn_blocking;
@@ -39,6 +40,7 @@ impl Operators {
     pub(super) async fn purge_image(&self, desk: &Desk, request: PurgeImage) -> Result<Purge> {
         let image: ImageName = names::parse(&request.image, "image")?;
         let view = view_for_purge(desk).await?;
+        ensure_unambiguous(&view, &image)?;
         let digest = names::content(&view, &image)?;
         let grant = desk.permit::<Delete>(image.repository.clone())?;
         desk.registry().check_deletable(&grant, digest).await.map_err(refusal)?;
@@ -123,6 +125,26 @@ async fn view_for_purge(desk: &Desk) -> Result<View> {
         )));
     }
     Ok(view)
+}
+
+/// Fails if the image is named by a tag that has had several images.
+fn ensure_unambiguous(view: &View, image: &ImageName) -> Result<()> {
+    let Selector::Tag(tag) = &image.selector else { return Ok(()) };
+    let targets = view.tag_targets(names::repository(view, &image.repository)?, tag)?;
+    if targets.len() <= 1 {
+        return Ok(());
+    }
+
+    let describe = |TagTarget { digest, pushed, is_current, is_deleted }: &TagTarget| {
+        let state = match (is_current, is_deleted) {
+            (true, _) => "has the tag now",
+            (false, true) => "in the trash",
+            (false, false) => "no longer has the tag",
+        };
+        format!("{}@{digest} (pushed {}, {state})", image.repository, rfc3339(pushed.0))
+    };
+    let list = Vec::from_iter(targets.iter().map(describe)).join("; ");
+    bail!(Refused(format!("{image} has pointed to several images, so name the one to purge by its digest: {list}")))
 }
 
 fn explain(image: &ImageName, reason: ImageRefusal) -> Refused {

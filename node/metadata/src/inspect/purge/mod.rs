@@ -1,7 +1,10 @@
 //! Plans a purge. Its first step is applied to an overlay of the state, so the preview follows the same rules as the purge itself.
 
 mod holders;
+mod tags;
 mod trash;
+
+pub use tags::TagTarget;
 
 use crate::{
     Error, Outcome, View,
@@ -9,7 +12,7 @@ use crate::{
     state::{
         holds::Holds,
         keys::{Table, key},
-        purge::{RunningTags, try_purge_image},
+        purge::{RunningTags, Visited, try_purge_image},
         records::get,
     },
 };
@@ -69,17 +72,16 @@ impl View {
         let command = wire::PurgeImage { repository: name.to_string(), digest: digest.to_bytes().into(), guard: None };
 
         let mut overlay = Overlay::new(self.clone());
-        let manifests = loop {
+        let Visited { removed, parts } = loop {
             match try_purge_image(&mut overlay, &command)? {
-                (Outcome::Done(wire::Done { count: 1 }), manifests) => break manifests,
+                (Outcome::Done(wire::Done { count: 1 }), visited) => break visited,
                 (Outcome::ManifestShrunk(_), _) => {}
                 (outcome, _) => return self.explain_refusal(&repository, &command.digest, outcome).map(Err),
             }
         };
         let purged = Self::new(Arc::new(overlay));
 
-        let of_kept_platforms = purged.layers_of_children(&repository.id, &manifests)?;
-        let mut layers: BTreeSet<Bytes> = manifests.into_iter().flat_map(|manifest| manifest.blobs).collect();
+        let mut layers: BTreeSet<Bytes> = removed.into_iter().flat_map(|manifest| manifest.blobs).collect();
         let mut links = purged.count_hidden_links()?;
         links.retain(|blob, _| layers.contains(blob));
 
@@ -89,16 +91,23 @@ impl View {
         for lost in self.image_names(&repository, &command.digest)? {
             plan.report.lost.push(lost);
         }
-        layers.extend(of_kept_platforms);
+        layers.extend(purged.layers_of_parts(&repository.id, parts)?);
         plan.report.kept_layers = purged.kept_layers(layers.iter().filter(|layer| !plan.blobs.contains_key(*layer)))?;
         Ok(Ok(plan))
     }
 
-    /// The layers of those children of the `indexes` that this view still has, live or in the trash.
-    fn layers_of_children(&self, id: &[u8], indexes: &[wire::Manifest]) -> Result<Vec<Bytes>, Error> {
+    /// The layers of those `parts` that this view still has, live or in the trash, and of their own platforms and referrers.
+    fn layers_of_parts(&self, id: &[u8], mut parts: Vec<Bytes>) -> Result<Vec<Bytes>, Error> {
+        let mut seen = BTreeSet::new();
         let mut layers = Vec::new();
-        for child in indexes.iter().flat_map(|index| &index.children) {
-            layers.extend(self.live_or_deleted(id, child)?.unwrap_or_default().blobs);
+        while let Some(digest) = parts.pop() {
+            if seen.insert(digest.clone())
+                && let Some(manifest) = self.live_or_deleted(id, &digest)?
+            {
+                layers.extend(manifest.blobs);
+                parts.extend(manifest.children);
+                parts.extend(self.last_fields(Table::Referrer, &[id, &digest], usize::MAX)?);
+            }
         }
         Ok(layers)
     }

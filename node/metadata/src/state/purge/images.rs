@@ -26,23 +26,26 @@ pub(super) struct PurgedPart {
     parts: Vec<Bytes>,
 }
 
-/// Applies `PurgeImage` to a scratch copy of the state. Also returns the manifests that it has removed.
+/// The manifests that a purge has come across.
+#[derive(Default)]
+pub(crate) struct Visited {
+    pub(crate) removed: Vec<wire::Manifest>,
+    /// The parts of the removed manifests, whether they went with them or stay.
+    pub(crate) parts: Vec<Bytes>,
+}
+
+/// Applies `PurgeImage` to a scratch copy of the state.
 pub(crate) fn try_purge_image(
     tables: &mut dyn TablesMut,
     command: &wire::PurgeImage,
-) -> Result<(Outcome, Vec<wire::Manifest>), TablesError> {
-    let mut removed = Vec::new();
-    let outcome = offline(tables, |machine| machine.purge_image(command, &mut removed))?;
-    Ok((outcome, removed))
+) -> Result<(Outcome, Visited), TablesError> {
+    let mut visited = Visited::default();
+    let outcome = offline(tables, |machine| machine.purge_image(command, &mut visited))?;
+    Ok((outcome, visited))
 }
 
 impl Machine<'_> {
-    /// Adds the manifests that it removes to `removed`.
-    pub(in crate::state) fn purge_image(
-        &mut self,
-        command: &wire::PurgeImage,
-        removed: &mut Vec<wire::Manifest>,
-    ) -> Applied {
+    pub(in crate::state) fn purge_image(&mut self, command: &wire::PurgeImage, visited: &mut Visited) -> Applied {
         let wire::PurgeImage { repository: name, digest, guard } = command.clone();
         let Some(repository) = self.repository(&name)? else {
             return Ok(Outcome::RepositoryUnknown(wire::RepositoryUnknown {}));
@@ -68,9 +71,9 @@ impl Machine<'_> {
         }
 
         let mut trash = TrashIndex::read(&*self.tables, id)?;
-        self.erase_with_parts(id, &digest, manifest, &mut trash, removed)?;
+        self.erase_with_parts(id, &digest, manifest, &mut trash, visited)?;
 
-        for blob in removed.iter().flat_map(|manifest| &manifest.blobs) {
+        for blob in visited.removed.iter().flat_map(|manifest| &manifest.blobs) {
             if let Some(link) = self.unneeded_link(id, blob, &trash)? {
                 self.hide_link(id, blob, link)?;
             }
@@ -94,21 +97,23 @@ impl Machine<'_> {
         Ok(found)
     }
 
-    /// Erases a manifest that has just left its repository, and then those of its parts that nothing holds. Adds all to `removed`.
+    /// Erases a manifest that has just left its repository, and then those of its parts that nothing holds.
     pub(super) fn erase_with_parts(
         &mut self,
         id: &[u8],
         digest: &Bytes,
         manifest: wire::Manifest,
         trash: &mut TrashIndex,
-        removed: &mut Vec<wire::Manifest>,
+        visited: &mut Visited,
     ) -> Result<(), TablesError> {
         let mut candidates = self.erase(id, digest, &manifest, trash)?;
-        removed.push(manifest);
+        visited.removed.push(manifest);
+        visited.parts.extend_from_slice(&candidates);
 
-        while let Some(digest) = candidates.pop().filter(|_| removed.len() < MANIFESTS_MAX) {
+        while let Some(digest) = candidates.pop().filter(|_| visited.removed.len() < MANIFESTS_MAX) {
             if let Some(PurgedPart { manifest, parts }) = self.purge_part(id, &digest, trash)? {
-                removed.push(manifest);
+                visited.removed.push(manifest);
+                visited.parts.extend_from_slice(&parts);
                 candidates.extend(parts);
             }
         }

@@ -15,7 +15,7 @@ pub(super) mod restore;
 mod running;
 mod trash;
 
-pub(crate) use images::try_purge_image;
+pub(crate) use images::{Visited, try_purge_image};
 pub(crate) use running::RunningTags;
 pub(crate) use trash::is_pending;
 

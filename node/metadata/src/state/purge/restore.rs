@@ -1,7 +1,7 @@
 //! Repeats later purges in a state that was restored from an earlier time. Otherwise the purged images would come back: without
 //! their layers, or with a leaked secret. Nothing protects an image here, because it is gone either way.
 
-use super::{TrashIndex, each};
+use super::{TrashIndex, Visited, each};
 use crate::state::foreign_layers::required_blobs;
 use crate::state::{
     apply::{Machine, offline},
@@ -86,9 +86,9 @@ impl Machine<'_> {
         let mut unneeded = BTreeSet::new();
         for digest in &affected {
             let Some(manifest) = self.live_or_deleted(id, digest)? else { continue };
-            let mut removed = Vec::new();
-            self.erase_with_parts(id, digest, manifest, &mut trash, &mut removed)?;
-            unneeded.extend(removed.into_iter().flat_map(|manifest| manifest.blobs));
+            let mut visited = Visited::default();
+            self.erase_with_parts(id, digest, manifest, &mut trash, &mut visited)?;
+            unneeded.extend(visited.removed.into_iter().flat_map(|manifest| manifest.blobs));
         }
 
         // No push is in progress, so links need not be hidden first.

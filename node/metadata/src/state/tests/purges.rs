@@ -219,6 +219,25 @@ fn layers_and_platforms_that_others_need_stay_and_their_holders_are_named() {
 }
 
 #[test]
+fn the_layers_of_parts_that_stay_are_named_at_any_depth() {
+    let mut registry = Registry::new();
+    registry.push(0, 100, &[1], None, "");
+    registry.push(0, 101, &[100], None, "inner");
+    registry.push(0, 102, &[101], None, "outer");
+    registry.push(0, 103, &[2], Some(102), "provenance");
+    registry.push(0, 104, &[4], Some(103), "");
+
+    let report = registry.purge(0, 102).unwrap().report;
+    let holders = Vec::from_iter(report.kept_layers.iter().map(|it| (it.bytes, it.holders.first.join(", "))));
+    let expected = [
+        (1, "team/app0:inner".to_owned()),
+        (2, "team/app0:provenance".to_owned()),
+        (4, format!("team/app0@{}", digest(104))),
+    ];
+    assert_eq!((report.bytes, holders), (0, expected.to_vec()));
+}
+
+#[test]
 fn a_platform_and_a_running_image_are_refused_and_the_trash_keeps_what_runs() {
     for reference in ["v1".to_owned(), digest(102).to_string(), digest(100).to_string()] {
         let mut registry = with_signed_index();

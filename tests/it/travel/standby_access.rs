@@ -228,6 +228,8 @@ async fn the_name_of_a_leaver_stays_bound_at_the_standby_until_the_home_releases
     // The person whom a copied name belongs to gets in.
     get(&west.nodes[0], &directory::own("ann"), "/v2/").await.expect(200).unwrap();
 
+    let without_bob = json!([{"repositories": ["pay/**"], "users": ["ldap:ann", "ldap:u4"], "rights": ["own"]}]);
+    keep(&east.nodes[0], json!({"admins": ["robot:east"], "rules": without_bob})).await;
     east.nodes[0].ask(&["account", "release", "ldap:bob"]).await;
     until_login_gets(&west, &directory::own("bob"), 200).await;
     assert_eq!(compared(&east.nodes[0]).await["held"], 0);

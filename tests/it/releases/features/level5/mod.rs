@@ -127,6 +127,10 @@ impl Sites {
             // The rule reports the images that the standby uses as a further source, at any moment.
             answer.as_array_mut().unwrap().retain(|source| source["by"] != "replication:west");
         }
+        // Releases up to 0.4.0 did not list the rules that name an account.
+        if let Some(Value::Array(items)) = answer.get_mut("left_behind") {
+            items.retain(|item| !item.as_str().unwrap().contains("of the policy"));
+        }
         answer
     }
 

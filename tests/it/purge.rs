@@ -124,8 +124,8 @@ async fn a_client_that_may_only_pull_does_not_delay_a_purge() {
     apply(node, "rules: [{repositories: '**', users: $all, rights: pull}]").await;
 
     assert_eq!(status_of(&client, Method::HEAD, "team/app", 1_001).await, 200);
-    let result = purge(node, "team/app:leak").await;
-    assert_eq!([&result["bytes"], &result["waiting_bytes"]], [1_001, 0]);
+    assert_eq!(purge(node, "team/app:leak").await["waiting_bytes"], 0);
+    wait_until_deleted(store_of(&cluster), 1_001).await;
 }
 
 #[tokio::test]

@@ -193,7 +193,7 @@ async fn an_undeleted_namespace_returns_to_the_standby() {
     until_rule(home, "a held copy", |rule| rule["held"] == 1).await;
     home.ask(&["namespace", "delete", "pay", "--yes"]).await;
     until_rule(home, "stopped deletions", |rule| rule["stopped_deletes"] == releases.len()).await;
-    west.nodes[0].ask(&["robot", "delete", "stray"]).await;
+    home.ask(&["replication", "run", "west", "--overwrite"]).await;
     until_names(&west.client(), "pay/app", &[]).await;
 
     home.ask(&["namespace", "create", "pay", "--owner", "cat"]).await;
@@ -208,7 +208,7 @@ async fn the_name_of_a_leaver_stays_bound_at_the_standby_until_the_home_releases
     let ldap = Directory::open_ldap().await.unwrap();
     let auth = format!("auth: {}\n", json!({"ldap": directory::open_ldap(&ldap, json!({}))}));
     let rules = json!([{"repositories": ["pay/**"], "users": ["ldap:ann", "ldap:bob", "ldap:u4"], "rights": ["own"]}]);
-    let (east, west) = two_sites(&auth, rules).await;
+    let (east, west) = two_sites(&auth, rules.clone()).await;
     for user in ["ann", "bob", "u4"] {
         until_login_gets(&east, &directory::own(user), 200).await;
     }
@@ -231,6 +231,7 @@ async fn the_name_of_a_leaver_stays_bound_at_the_standby_until_the_home_releases
     let without_bob = json!([{"repositories": ["pay/**"], "users": ["ldap:ann", "ldap:u4"], "rights": ["own"]}]);
     keep(&east.nodes[0], json!({"admins": ["robot:east"], "rules": without_bob})).await;
     east.nodes[0].ask(&["account", "release", "ldap:bob"]).await;
+    keep(&east.nodes[0], json!({"admins": ["robot:east"], "rules": rules})).await;
     until_login_gets(&west, &directory::own("bob"), 200).await;
     assert_eq!(compared(&east.nodes[0]).await["held"], 0);
 }

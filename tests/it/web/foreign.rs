@@ -175,8 +175,8 @@ async fn only_our_own_page_can_make_changes() {
 
 #[tokio::test]
 async fn an_origin_that_only_resembles_ours_is_refused() {
-    let cluster =
-        Cluster::builder().nodes(1).http_section("  host: http://registry.test:5000\n").start().await.unwrap();
+    let builder = Cluster::builder().nodes(1).http_section("  host: http://registry.test:5000\n");
+    let cluster = builder.sections("ui: {enabled: true}\n").start().await.unwrap();
     // As behind a proxy that removes the port from `Host`.
     for (origin, status) in [
         ("http://registry.test:5000", 303),

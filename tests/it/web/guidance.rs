@@ -74,8 +74,8 @@ async fn users_are_warned_of_a_blocked_image_and_learn_whom_to_ask() {
     }
     for (arguments, words) in [
         ("history prod/app:latest", "blocked"),
-        ("tag dev/app:old prod/other:v1", warning),
-        ("rollback prod/app:latest", warning),
+        ("tag dev/app:old prod/other:v1 --yes", warning),
+        ("rollback prod/app:latest --yes", warning),
         ("access me", "group: @pay"),
         ("access me", "pull,push,delete,manage,own  the rules of the registry, through @pay  #prod"),
     ] {

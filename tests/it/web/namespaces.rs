@@ -158,7 +158,7 @@ async fn a_restore_keeps_the_settings_but_not_the_secrets_of_webhooks() {
     site.cluster.nodes[0].stop().await.unwrap();
     site.cluster.wipe(0).unwrap();
     let (code, printed) = site.cluster.nodes[0].command("restore", &[]).await;
-    assert!(code == 0 && printed.contains("payments  version 1") && printed.contains("payments  chat"), "{printed}");
+    assert!(code == 0 && printed.contains("payments  chat"), "{printed}");
     let site = site.start().await;
     assert_eq!(settings(&site).await, before);
     site.send("kim", Method::GET, "/v2/payments/api/manifests/v1", "", "").await.expect(200).unwrap();

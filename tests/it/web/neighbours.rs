@@ -151,7 +151,7 @@ async fn a_block_names_the_webhooks_and_documents_that_stay() {
 
     for (user, expected) in [("bob", [true, false]), ("kim", [false, true]), ("eve", [false, false])] {
         let page = site.cluster.nodes[0].ask(&["account", "block", user]).await;
-        let found = ["webhook delete payments chat", "namespace get payments"].map(|command| page.contains(command));
+        let found = ["webhook confirm payments chat", "namespace get payments"].map(|command| page.contains(command));
         assert_eq!(found, expected, "{page}");
     }
 }

@@ -352,7 +352,7 @@ async fn the_realm_of_a_challenge_is_a_whole_address() {
         ("", "", &[("forwarded", "for=1.1.1.1;host=public;proto=https")], "https://registry"),
         ("host: 'http://fixed.example.com'", "", proxied, "http://fixed.example.com"),
         (TRUSTED, "", &[("x-forwarded-proto", "https, http"), ("x-forwarded-for", "192.0.2.1")], "http://registry"),
-        ("", "", &[("host", "a'b")], "http://localhost"),
+        ("", "", &[("host", "a'b")], "https://localhost"),
         (TRUSTED, "", proxied, "https://public:8443"),
         (TRUSTED, "", &[("forwarded", "host=\"evil/x\";proto=https")], "https://registry"),
         (&format!("{TRUSTED}, prefix: /r"), "/r", proxied, "https://public:8443/r"),

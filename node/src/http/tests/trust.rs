@@ -14,12 +14,15 @@ use super::{
     *,
 };
 use crate::{metadata::state::invariants, operator::Desk};
-use flotilla_proto::{admin::access::Plan, metadata::FEATURE_LEVEL, time::rfc3339};
+use flotilla_proto::{
+    admin::access::Plan,
+    metadata::{FEATURE_LEVEL, SAFE_ACCESS_LEVEL},
+    time::rfc3339,
+};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Below feature level 8, a registry with `auth` refuses this rule for `**`.
-const OPEN: &str = "groups: {ops: [bob]}\nrules: [{repositories: ['*', '*/**'], users: $all, rights: [push, delete]}]";
+const OPEN: &str = "groups: {ops: [bob]}\nrules: [{repositories: '**', users: $all, rights: [push, delete]}]";
 const DATABASE: &str = "2025-01-01T00:00:00Z";
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -27,6 +30,8 @@ const HOUR: Duration = Duration::from_secs(3_600);
 struct Site {
     stage: Stage,
     scanner: String,
+    /// The beginning of each policy.
+    open: String,
 }
 
 fn finding(id: &str, severity: &str, fixed: Option<&str>) -> Value {
@@ -48,16 +53,18 @@ impl Site {
 
     async fn at_level(keys: &str, level: u32) -> Self {
         let stage = Stage::at_level(&["ann", "bob"], level).await;
-        stage.apply(&format!("{OPEN}\n{keys}")).await;
-        Self { scanner: basic("scanner", &stage.robot("scanner", &["prod/**:scan"]).await), stage }
+        // Below this level, a registry with `auth` does not let anonymous clients push to `**`.
+        let open = if level < SAFE_ACCESS_LEVEL { OPEN.replace("**", "prod/**") } else { OPEN.to_owned() };
+        stage.apply(&format!("{open}\n{keys}")).await;
+        Self { scanner: basic("scanner", &stage.robot("scanner", &["prod/**:scan"]).await), stage, open }
     }
 
     async fn apply(&self, keys: &str) {
-        self.stage.apply(&format!("{OPEN}\n{keys}")).await;
+        self.stage.apply(&format!("{}\n{keys}", self.open)).await;
     }
 
     async fn plan(&self, keys: &str) -> Plan {
-        let (cluster, text) = (&self.stage.cluster, format!("{OPEN}\n{keys}"));
+        let (cluster, text) = (&self.stage.cluster, format!("{}\n{keys}", self.open));
         let (plan, record) = cluster.access.steward().unwrap().plan_with_record(&text).await.unwrap();
         Desk::new(cluster.registries[0].clone()).with_trust(plan, None, record).await.unwrap().into()
     }

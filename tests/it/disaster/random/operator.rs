@@ -1,4 +1,4 @@
-//! An operator who does only what `status` advises. It reads the `remedies` of a problem, and never its text.
+//! An operator who does only what `status` advises. It reads the `source` and the `remedies` of a problem, and never its text.
 //!
 //! Like a person, it also knows which machines and stores it cannot bring back. Only then does it use the later remedies of a
 //! problem, which may give up data. Where `status` leaves the choice of a history to a person, the topology has it.
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::disaster::{LIMIT, ctl, set_stores};
 use anyhow::{Context as _, Result, bail, ensure};
-use flotilla_proto::admin::{Problem, Remedy, stores::BrokenImage};
+use flotilla_proto::admin::{Problem, Remedy, access::Robots, stores::BrokenImage};
 use flotilla_tests::cluster::Node;
 use std::collections::BTreeMap;
 
@@ -43,6 +43,10 @@ impl Operator {
                 problem.nodes.is_empty() || status.node_id.is_some_and(|id| problem.nodes.contains(&id))
             };
             for mut problem in status.problems.iter().filter(is_own).cloned() {
+                if problem.source == "robots" {
+                    rotate_ended_secrets(node).await?;
+                }
+
                 // A lost blob may belong to no image.
                 let asks_for_pushes = problem.remedies.contains(&Remedy::PushBrokenImages);
                 if asks_for_pushes && broken_images(node).await.is_ok_and(|images| images.is_empty()) {
@@ -190,6 +194,16 @@ pub(super) async fn verify(site: &mut Site) -> Result<String> {
     let report = format!("verify --hash exited with {code}: {output}");
     ensure!(code != UNFINISHED, report);
     Ok(report)
+}
+
+/// A restore revokes a secret that was rotated after the restored time, and so leaves its robot without one.
+async fn rotate_ended_secrets(node: &Node) -> Result<()> {
+    let output = node.operate(&["robot", "list", "--json"], LIMIT).await?;
+    let list: Robots = serde_json::from_slice(&output.stdout).context("output of `robot list`")?;
+    for robot in list.robots.iter().filter(|robot| robot.expired) {
+        run_online(node, &format!("robot rotate {}", robot.name)).await?;
+    }
+    Ok(())
 }
 
 async fn broken_images(node: &Node) -> Result<Vec<BrokenImage>> {

@@ -95,7 +95,8 @@ async fn a_leaked_image_is_previewed_confirmed_audited_and_gone() {
 #[tokio::test]
 async fn a_tag_that_has_had_several_images_is_refused_with_their_digests() {
     let cluster = Cluster::builder().nodes(1).start().await.unwrap();
-    let (node, client) = (&cluster.nodes[0], cluster.client());
+    let node = &cluster.nodes[0];
+    let client = cluster.client();
     let deleted = push(&client, "team/app", "v1", &[1_001]).await;
     node.ask(&["delete", "--image", "team/app:v1"]).await;
     let overwritten = push(&client, "team/app", "v1", &[1_002]).await;
@@ -119,7 +120,8 @@ async fn a_tag_that_has_had_several_images_is_refused_with_their_digests() {
 #[tokio::test]
 async fn a_client_that_may_only_pull_does_not_delay_a_purge() {
     let cluster = Cluster::builder().nodes(1).start().await.unwrap();
-    let (node, client) = (&cluster.nodes[0], cluster.client());
+    let node = &cluster.nodes[0];
+    let client = cluster.client();
     push(&client, "team/app", "leak", &[1_001]).await;
     apply(node, "rules: [{repositories: '**', users: $all, rights: pull}]").await;
 

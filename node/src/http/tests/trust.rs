@@ -64,7 +64,8 @@ impl Site {
     }
 
     async fn plan(&self, keys: &str) -> Plan {
-        let (cluster, text) = (&self.stage.cluster, format!("{}\n{keys}", self.open));
+        let cluster = &self.stage.cluster;
+        let text = format!("{}\n{keys}", self.open);
         let (plan, record) = cluster.access.steward().unwrap().plan_with_record(&text).await.unwrap();
         Desk::new(cluster.registries[0].clone()).with_trust(plan, None, record).await.unwrap().into()
     }

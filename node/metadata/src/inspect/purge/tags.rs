@@ -31,9 +31,10 @@ pub struct TagTarget {
 impl View {
     /// The present and earlier images of a live or deleted tag, the newest first. Images that are gone for good are left out.
     pub fn tag_targets(&self, repository: RepositoryId, tag: &Tag) -> Result<Vec<TagTarget>, Error> {
-        let (id, name) = (repository.as_bytes().as_slice(), tag.as_str().as_bytes());
-        let current: Option<wire::Tag> = get(self.tables(), &key(Table::Tag, &[id, name]))?;
-        let deleted: Option<wire::TrashedTag> = get(self.tables(), &key(Table::TrashTag, &[id, name]))?;
+        let id = repository.as_bytes().as_slice();
+        let current = self.tag_record(repository, tag.as_str())?;
+        let deleted: Option<wire::TrashedTag> =
+            get(self.tables(), &key(Table::TrashTag, &[id, tag.as_str().as_bytes()]))?;
 
         // Before feature level 4, a deleted tag did not keep its push time.
         let deleted = deleted.map(|wire::TrashedTag { former, digest, at_wall, .. }| {

@@ -198,7 +198,7 @@ impl Copier {
         let Route { source, from, target, to, is_within, .. } = route;
         let _turn = self.turn_of(digest).acquire_owned().await;
         let place = if is_within { Some(from.clone()) } else { self.places.lock().get(&digest).cloned() };
-        let is_present = target.size(to, digest).await?.is_some();
+        let is_present = target.can_skip(to, digest).await?;
         if is_present {
             self.meter.count(|totals| totals.present += 1);
         } else if let Some(place) = place.filter(|place| place != to)

@@ -80,6 +80,11 @@ pub trait Source: Send + Sync {
     /// Size of a blob; `None` if there is none.
     async fn size(&self, repository: &RepositoryName, digest: Digest) -> Result<Option<u64>, Error>;
 
+    /// True if a copy to this place can skip the blob. The place should then keep it for the manifest.
+    async fn can_skip(&self, repository: &RepositoryName, digest: Digest) -> Result<bool, Error> {
+        Ok(self.size(repository, digest).await?.is_some())
+    }
+
     /// Some bytes of a blob. The target verifies the whole.
     async fn read(&self, repository: &RepositoryName, digest: Digest, range: Range<u64>) -> Result<Pieces, Error>;
 }

@@ -135,7 +135,11 @@ impl Source for Local {
     }
 
     async fn size(&self, repository: &RepositoryName, digest: Digest) -> Result<Option<u64>, Error> {
-        Ok(found(self.registry.stat_blob_for_push(&self.grant(repository), digest).await)?.map(|blob| blob.value.size))
+        Ok(found(self.registry.stat_blob(&self.grant(repository), digest).await)?.map(|blob| blob.value.size))
+    }
+
+    async fn can_skip(&self, repository: &RepositoryName, digest: Digest) -> Result<bool, Error> {
+        Ok(found(self.registry.stat_blob_for_push(&self.grant(repository), digest).await)?.is_some())
     }
 
     async fn read(&self, repository: &RepositoryName, digest: Digest, range: Range<u64>) -> Result<Pieces, Error> {

@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126, 127, 128, 129, 130, 131, 132, 133, 134, 135"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126, 127, 128, 129, 130, 131, 132, 133, 134, 135, 136, 137"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -244,6 +244,10 @@ pub mod command {
         ReferenceForeignLayers(super::ReferenceForeignLayers),
         #[prost(message, tag = "135")]
         RecordSyncedTags(super::RecordSyncedTags),
+        #[prost(message, tag = "136")]
+        PurgeManifests(super::PurgeManifests),
+        #[prost(message, tag = "137")]
+        ScheduleSecondStorePurge(super::ScheduleSecondStorePurge),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -1055,6 +1059,14 @@ pub struct FreePurged {
     /// removes up to 1,000 older `Purged` records
     #[prost(uint64, tag = "3")]
     pub forget_before_mono: u64,
+    /// These need feature level 8:
+    ///
+    /// records these as purged, unless they exist
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub blobs: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// removes up to 1,000 older `Removed` records
+    #[prost(uint64, tag = "5")]
+    pub forget_removed_before_mono: u64,
 }
 /// `lease` is the link's `eligible_mono`. If that has changed, the link stays.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1079,7 +1091,104 @@ pub struct PurgeCached {
     #[prost(uint64, tag = "1")]
     pub until_mono: u64,
 }
-/// The record of an object that was deleted before its time, or else of an image that `PurgeImage` has named.
+/// Executes at most 1,000 items of a purge plan in one repository, in their order, and hides the links that nothing needs any more.
+/// A manifest stays if something that the command does not name has come to hold it. After `ManifestShrunk`, the proposer repeats the
+/// command. The count is 0 if an image stays, or collection is paused. This and the next command need feature level 8.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PurgeManifests {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    /// if it is unknown, the images are only recorded as purged
+    #[prost(bytes = "bytes", tag = "2")]
+    pub repository_id: ::prost::bytes::Bytes,
+    /// these go with their tags
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub images: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// platforms and attachments; a tag of their own holds them
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub parts: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// blobs other than those of the manifests
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub links: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(message, optional, tag = "6")]
+    pub guard: ::core::option::Option<Guard>,
+    /// also removes immutable tags
+    #[prost(bool, tag = "7")]
+    pub ignores_guard: bool,
+}
+/// Stores a `SecondStorePurge`, and removes those that are finished.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduleSecondStorePurge {
+    #[prost(message, optional, tag = "1")]
+    pub purge: ::core::option::Option<SecondStorePurge>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub finished: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// Purged blobs whose copies the leader deletes from the second store: at `due_mono`, and no earlier than `delay_ms` after the last
+/// of them has left the first store.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SecondStorePurge {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub blobs: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(uint64, tag = "2")]
+    pub due_mono: u64,
+    #[prost(string, tag = "3")]
+    pub by: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub delay_ms: u64,
+}
+/// A manifest that has left a repository and its trash, one copy of a blob whose deletion from the store has begun, or an attachment
+/// that an image has lost. The records are numbered from 1 on, and exist from feature level 8 on.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Removed {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub at_mono: u64,
+    #[prost(oneof = "removed::Content", tags = "3, 4, 5")]
+    pub content: ::core::option::Option<removed::Content>,
+}
+/// Nested message and enum types in `Removed`.
+pub mod removed {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Content {
+        #[prost(message, tag = "3")]
+        Manifest(super::RemovedManifest),
+        #[prost(message, tag = "4")]
+        Copy(super::RemovedCopy),
+        #[prost(message, tag = "5")]
+        Attachment(super::RemovedAttachment),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemovedManifest {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub blobs: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// its platforms and attachments
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub parts: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(bool, tag = "4")]
+    pub is_purged: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemovedAttachment {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub digest: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RemovedCopy {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub segment_list: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "2")]
+    pub objects: ::prost::alloc::vec::Vec<Segment>,
+}
+/// The record of an object that was deleted before its time, of a blob, or of a manifest that a purge has named.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Purged {
     #[prost(string, tag = "1")]
@@ -1090,6 +1199,14 @@ pub struct Purged {
     pub repository: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", tag = "4")]
     pub digest: ::prost::bytes::Bytes,
+    /// From feature level 8 on:
+    ///
+    /// all earlier copies of this blob are purged, too
+    #[prost(bytes = "bytes", tag = "5")]
+    pub blob: ::prost::bytes::Bytes,
+    /// the parts that went with the manifest have records of their own
+    #[prost(bool, tag = "6")]
+    pub has_recorded_parts: bool,
 }
 /// Changes the report of a source by at most 1,000 references. The count is 0 if `version` is not that of its record, or 0 for a
 /// new one. Without `by`, an operator forgets the source: its record goes with its last reference.
@@ -1698,6 +1815,17 @@ pub struct Cluster {
     /// repository and digest at which `ReferenceForeignLayers` continues; absent at its end
     #[prost(bytes = "bytes", optional, tag = "28")]
     pub foreign_layer_scan: ::core::option::Option<::prost::bytes::Bytes>,
+    /// From feature level 8 on:
+    ///
+    /// first key that the indexes of the trash and of condemned lists may lack; empty if they lack none
+    #[prost(bytes = "bytes", tag = "29")]
+    pub unindexed_trash: ::prost::bytes::Bytes,
+    /// number of the newest `Removed` record
+    #[prost(uint64, tag = "30")]
+    pub removed: u64,
+    /// what was removed before this time may have no `Removed` record
+    #[prost(uint64, tag = "31")]
+    pub removed_since_mono: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Adoption {
@@ -2541,6 +2669,14 @@ pub struct Manifest {
     /// those of `blobs` that the repository need not have; from feature level 8 on
     #[prost(bytes = "bytes", repeated, tag = "22")]
     pub foreign_layers: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Until these times, the purge of an image leaves this part of it; from feature level 8 on:
+    ///
+    /// it was pushed without a tag, and no index that lists it has been pushed since
+    #[prost(uint64, tag = "23")]
+    pub awaits_index_mono: u64,
+    /// a tag has left it, and can be rolled back
+    #[prost(uint64, tag = "24")]
+    pub rollback_mono: u64,
     /// A manifest without tags is in at most one queue. If it is in none, an index or its subject holds it.
     #[prost(oneof = "manifest::Waits", tags = "10, 11, 12")]
     pub waits: ::core::option::Option<manifest::Waits>,

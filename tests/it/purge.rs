@@ -1,5 +1,7 @@
 //! Permanent deletion on real nodes. The rules for indexes, signatures and running images have tests in the metadata crate.
 
+mod incident;
+
 use crate::{
     access::apply,
     accidents::archived,
@@ -161,7 +163,7 @@ async fn a_push_in_progress_at_another_node_keeps_its_layer_through_a_failover()
 }
 
 #[tokio::test]
-async fn a_restore_names_the_purged_images_unless_the_second_store_still_has_them() {
+async fn a_restore_names_the_purged_images_and_only_brings_them_back_on_request() {
     let second = tempfile::tempdir().unwrap();
     let sections = format!("backup: {{store: {{filesystem: {{rootdirectory: {}}}}}}}\n", second.path().display());
     let mut cluster = Cluster::builder().nodes(1).sections(&sections).start().await.unwrap();
@@ -175,7 +177,7 @@ async fn a_restore_names_the_purged_images_unless_the_second_store_still_has_the
     node.ask(&["store", "status", "--wait"]).await;
     let before = node.status().await.unwrap().applied_index.to_string();
 
-    assert!(purge(node, "team/app:leak").await["notes"].to_string().contains("flotillactl store purge"));
+    assert!(purge(node, "team/app:leak").await["remaining"].to_string().contains("flotillactl store purge"));
     node.ask(&["delete", &format!("team/app@{old}")]).await;
     node.ask(&["gc", "purge", "--yes"]).await;
     node.ask(&["delete", &format!("team/app@{deleted}")]).await;
@@ -183,12 +185,14 @@ async fn a_restore_names_the_purged_images_unless_the_second_store_still_has_the
     archived(node).await;
     node.ask(&["store", "status", "--wait"]).await;
 
-    let drill = ["--drill", "--second", "--at", &before];
+    let names = |page: &str| ["leak", "old", "deleted"].map(|tag| page.contains(&format!("\n  team/app:{tag}\n")));
+    let (code, page) = node.command("restore", &["--drill", "--second", "--at", &before]).await;
+    assert_eq!((code, names(&page)), (0, [true, true, false]), "{page}");
+    let drill = ["--drill", "--second", "--undo-purges", "--at", &before];
     let (code, page) = node.command("restore", &drill).await;
     assert!(code == 0 && page.contains(&format!("intended:\n  team/app@{leaked}\n")), "{page}");
     assert!(node.ask(&["store", "purge", "--yes"]).await.contains("frees 2.0 kB"));
     assert!(!has_object(second.path(), 1_001).await && has_object(second.path(), 1_003).await);
-    let names = |page: &str| ["leak", "old", "deleted"].map(|tag| page.contains(&format!("\n  team/app:{tag}\n")));
     let (code, page) = node.command("restore", &drill).await;
     assert_eq!((code, names(&page)), (0, [true, true, false]), "{page}");
 

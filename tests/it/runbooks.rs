@@ -1,6 +1,6 @@
 //! Runs the commands of each page in `docs/runbooks` on a real cluster, and checks that they print what the page shows.
 
-mod machines;
+pub mod machines;
 pub mod page;
 
 use crate::{

@@ -9,7 +9,7 @@ use crate::{
     wait::{PATIENCE, wait_for},
 };
 use anyhow::Result;
-use std::process::Command;
+use std::{path::Path, process::Command};
 use tempfile::TempDir;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/lib/store.sh");
@@ -35,6 +35,11 @@ impl Minio {
     /// Adds an empty bucket.
     pub fn create_bucket(&self, name: &str) -> Result<()> {
         Ok(std::fs::create_dir_all(self.dir.path().join("data").join(name))?)
+    }
+
+    /// The folder with all its files.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// `host:port` it listens on.

@@ -15,16 +15,33 @@ use tokio::sync::SetOnce;
 /// The blocks that new readers may use. A block removes itself, so none may be dropped under this lock.
 pub(super) type Index = Mutex<HashMap<Id, Weak<Block>>>;
 
+/// The first bytes of the id of a block without a checksum.
+const UNCHECKED: [u8; 4] = [0; 4];
+
 /// The first half of a SHA-256 over the place of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Id(pub(super) [u8; 16]);
 
 impl Id {
+    pub(super) fn of(segment: &wire::Segment, number: u64) -> Self {
+        match checksums::has_sums(segment) {
+            true => Self::of_checked(&segment.key, number),
+            false => Self::of_unchecked(&segment.key, number),
+        }
+    }
+
     /// Bytes of an object without checksums may have been wrong from the start. So their copies are not found after a restart, or
     /// once the object has got checksums.
-    pub(super) fn of(segment: &wire::Segment, number: u64) -> Self {
+    pub(super) fn of_unchecked(key: &str, number: u64) -> Self {
         static PROCESS: LazyLock<u64> = LazyLock::new(rand::random);
-        Self::salted(&segment.key, number, if checksums::has_sums(segment) { 0 } else { *PROCESS })
+        let mut id = Self::salted(key, number, *PROCESS);
+        id.0[..UNCHECKED.len()].copy_from_slice(&UNCHECKED);
+        id
+    }
+
+    /// False for a result of [`Id::of_unchecked`].
+    pub(super) fn outlasts_restart(self) -> bool {
+        !self.0.starts_with(&UNCHECKED)
     }
 
     /// For a block that is known to have a checksum: one of a new object, or one from another server.

@@ -1,7 +1,7 @@
 //! The folder of the cache, with a file for each block. It shares the disk with the Raft log, and leaves it room.
 
 use super::{OVERHEAD, block::Id, space::DiskSpace};
-use crate::{checksums::BLOCK, config::Room, telemetry::Throttle};
+use crate::{checksums::BLOCK, config::Room, metadata::query::RemovalCursor, telemetry::Throttle};
 use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
@@ -21,6 +21,8 @@ use tracing::warn;
 
 /// Time without new files after a write has failed.
 const PAUSE: Duration = Duration::from_secs(10);
+/// Name of the file with the cache's position in the feed of removed blobs.
+const CURSOR_FILE: &str = "removals";
 
 #[derive(Default)]
 pub(super) struct Folder {
@@ -109,6 +111,26 @@ impl Folder {
 
     fn path(&self) -> PathBuf {
         self.data_dir.join("blobcache")
+    }
+
+    fn create(&self) -> io::Result<()> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(self.path())
+    }
+
+    /// Blocks.
+    pub(super) fn saved_cursor(&self) -> Option<RemovalCursor> {
+        RemovalCursor::parse(&fs::read_to_string(self.path().join(CURSOR_FILE)).ok()?)
+    }
+
+    /// A failed or torn write does no harm: the next start repeats some removals, or empties the cache. Blocks.
+    pub(super) fn save_cursor(&self, cursor: &RemovalCursor) {
+        _ = self.create().and_then(|()| fs::write(self.path().join(CURSOR_FILE), cursor.to_string()));
+    }
+
+    /// Returns when the files of all blocks that were dropped so far are gone. Blocks.
+    pub(super) fn finish_deleting(&self) {
+        let doomed = self.doomed.lock().clone();
+        doomed.into_iter().for_each(|name| self.delete(name));
     }
 
     pub(super) fn report_failed_read(&self, error: &io::Error) {
@@ -200,8 +222,7 @@ impl CacheFile {
         let created = if DiskSpace::of(&folder.data_dir).usable() < self.name.length {
             Err(io::ErrorKind::StorageFull.into())
         } else {
-            let create_folder = || fs::DirBuilder::new().recursive(true).mode(0o700).create(folder.path());
-            File::create(self.path()).or_else(|_| create_folder().and_then(|()| File::create(self.path())))
+            File::create(self.path()).or_else(|_| folder.create().and_then(|()| File::create(self.path())))
         };
         created.and_then(fill).inspect_err(|error| {
             *folder.paused_until.lock() = Some(Instant::now() + PAUSE);

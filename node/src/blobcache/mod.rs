@@ -5,6 +5,7 @@
 //! A `reader` holds the blocks that it needs next, and starts a `fetch` for those that nobody holds. A `push` adds blocks, too.
 //! `write_behind` writes them to the disk. [`Hot`] is the cache itself: `Hot::keep` adds a block, and `ranking` decides which blocks
 //! stay without a reader. Whenever a copy fails, the caller continues with the store, so copies may be lost or damaged at any time.
+//! `removals` drops the blobs that were deleted from the store.
 
 mod block;
 mod fetch;
@@ -13,6 +14,7 @@ mod folder;
 mod push;
 mod ranking;
 mod reader;
+mod removals;
 mod source;
 mod space;
 #[cfg(test)]
@@ -21,6 +23,7 @@ mod write_behind;
 
 pub(crate) use push::Copier;
 pub(crate) use reader::Reader;
+pub(crate) use removals::RemovedObjects;
 pub(crate) use source::{Admitted, RemoteBlocks};
 
 use crate::{
@@ -38,6 +41,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use ranking::Ranking;
+use removals::FeedPosition;
 use source::Source;
 use std::{fmt, ops::Range, path::Path, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
@@ -84,6 +88,7 @@ pub struct Hot {
     memory: Tier,
     disk: Tier,
     folder: Arc<Folder>,
+    feed: FeedPosition,
     pieces: Pieces,
     /// A permit for each fetch that no client is charged for.
     fetches: Arc<Semaphore>,
@@ -116,7 +121,8 @@ impl Hot {
         let (folder, files) = Folder::open(data_dir, config.disk);
         let index = Arc::<Index>::default();
         let mut disk = Ranking::new(folder.capacity());
-        for file in files {
+        // No reader and no removal could find the others again.
+        for file in files.into_iter().filter(|file| file.name.id.outlasts_restart()) {
             let block = Block::new(file.name.id, file.name.length, &index);
             block.settle(Ok(Content::File(Arc::new(file))));
             index.lock().insert(block.id, Arc::downgrade(&block));
@@ -127,6 +133,7 @@ impl Hot {
             index,
             memory: Mutex::new(Ranking::new(config.memory.0)),
             disk: Mutex::new(disk),
+            feed: FeedPosition::new(folder.saved_cursor()),
             folder,
             pieces: Pieces::default(),
             fetches: Arc::new(Semaphore::new(fetch::TURNS)),

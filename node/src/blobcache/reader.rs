@@ -23,7 +23,10 @@ use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
-use tokio::{task::yield_now, time::timeout};
+use tokio::{
+    task::yield_now,
+    time::{Instant, timeout},
+};
 
 /// Number of parts in a window at first, and at most.
 const PARTS_MIN: u64 = 3;
@@ -45,6 +48,7 @@ pub(crate) struct Reader {
     window: VecDeque<Wanted>,
     parts: u64,
     part_blocks: u64,
+    began: Instant,
 }
 
 struct Wanted {
@@ -100,6 +104,7 @@ impl Reader {
             window: VecDeque::new(),
             parts: 1,
             part_blocks: 1,
+            began: Instant::now(),
         }
     }
 
@@ -212,7 +217,9 @@ impl Reader {
                 let fetch = fetches.last_mut()?;
                 let block = Block::new(id, length, &self.hot.index);
                 fetch.add(&block, room);
-                index.insert(id, Arc::downgrade(&block));
+                if !self.hot.feed.forbids(&self.source, &segment.key, self.began) {
+                    index.insert(id, Arc::downgrade(&block));
+                }
                 self.hot.metrics.count("miss");
                 block
             };

@@ -309,3 +309,47 @@ async fn a_block_whose_file_cannot_be_written_is_forgotten() {
     assert!(!node.hot.has(&blob.segments[0]));
     assert_eq!(node.hot.disk.lock().bytes(), 0);
 }
+
+impl Node {
+    async fn remove(&self, blob: Option<&Blob>, has_gap: bool, number: u64) {
+        let segments = blob.into_iter().flat_map(|blob| blob.segments.iter());
+        let objects = segments.map(|segment| (segment.key.clone(), segment.length.div_ceil(BLOCK))).collect();
+        let cursor = crate::metadata::query::RemovalCursor { cluster_id: "one".to_owned(), number };
+        self.hot.drop_removed(RemovedObjects { cursor, has_gap, objects }).await;
+    }
+}
+
+#[tokio::test]
+async fn a_running_reader_does_not_bring_a_removed_blob_back() {
+    let node = Node::new(64);
+    let (removed, kept) = (node.blob(&[20 * BLOCK]).await, node.blob(&[2 * BLOCK]).await);
+    assert!(node.read(&kept, kept.whole()).await);
+    let mut reader = node.reader(&removed, removed.whole());
+    let mut read = reader.next().await.unwrap().unwrap().len();
+
+    node.remove(Some(&removed), false, 1).await;
+    while read < removed.bytes.len() {
+        read += reader.next().await.unwrap().unwrap().len();
+    }
+    assert!(ids(&removed.segments[0]).all(|id| !node.hot.index.lock().contains_key(&id)));
+    assert!(node.hot.has(&kept.segments[0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gap_empties_the_cache_and_a_restart_repeats_the_last_removals() {
+    let mut node = Node::new(64);
+    let blob = node.blob(&[2 * BLOCK]).await;
+    assert!(node.read(&blob, blob.whole()).await);
+    node.remove(None, true, 5).await;
+    assert!(!node.hot.has(&blob.segments[0]));
+
+    node.remove(None, false, 6).await;
+    node.restart();
+    assert_eq!(node.hot.removal_cursor().unwrap().number, 5);
+
+    node.remove(None, false, 6).await;
+    tokio::time::advance(Duration::from_secs(61)).await;
+    node.remove(None, false, 7).await;
+    node.restart();
+    assert_eq!(node.hot.removal_cursor().unwrap().number, 6);
+}

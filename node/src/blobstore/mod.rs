@@ -159,6 +159,17 @@ pub struct Upload {
     pub id: String,
 }
 
+/// The way in which a bucket keeps deleted objects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OldVersions {
+    /// The start of all keys in the bucket: empty, or with a trailing slash.
+    pub prefix: String,
+    /// False if the bucket does not tell whether it keeps them.
+    pub is_certain: bool,
+    /// Number of days after which a lifecycle rule removes them, if one is known to.
+    pub expiry_days: Option<u32>,
+}
+
 /// Immutable objects under keys that are never reused.
 #[async_trait]
 pub trait BlobStore: Send + Sync + 'static {
@@ -229,6 +240,11 @@ pub trait BlobStore: Send + Sync + 'static {
     /// Warnings for operators about settings of the store that delete our objects, or keep deleted ones.
     async fn hazards(&self) -> Result<Vec<String>, Error> {
         Ok(Vec::new())
+    }
+
+    /// `None` if a deleted object is certainly gone.
+    async fn old_versions(&self) -> Option<OldVersions> {
+        None
     }
 
     /// The part of [`BlobStore::hazards`] that deletes our objects, or makes them unreadable.

@@ -84,6 +84,8 @@ pub struct Options {
     pub accept_loss: bool,
     /// Restore all access of that moment, including what was revoked later.
     pub undo_revocations: bool,
+    /// Restore the images that were purged later, as far as the store still has their layers.
+    pub undo_purges: bool,
     /// Write the result of a drill of the last moment to the store, so that the cluster shows it in its status.
     pub record: bool,
 }
@@ -139,9 +141,16 @@ pub async fn restore_with(
         History::InSecondStore | History::Chosen => Stores::single(archived_in.clone()),
     };
     let (source, loaded) = load_from_either(source, &stores, vacant.dir()).await?;
-    let origin =
-        Origin { store: &archived_in, owner: archive_owner.as_ref(), source: &source, is_second_store: options.second };
-    let purged = if wanted.is_latest() { String::new() } else { origin.repeat_purges(&loaded.state).await? };
+    let origin = Origin {
+        store: &archived_in,
+        owner: archive_owner.as_ref(),
+        source: &source,
+        undo_purges: options.undo_purges,
+    };
+    let mut purged = if wanted.is_latest() { String::new() } else { origin.repeat_purges(&loaded.state).await? };
+    if !wanted.is_latest() {
+        loaded.state.note_abandoned_history()?;
+    }
     let view = loaded.state.view()?;
     let ensure_whole = async |damage: &Damage, changes: &str| {
         ensure!(
@@ -185,10 +194,12 @@ pub async fn restore_with(
         let owner = archive_owner.as_ref().map(Place::from);
         later_backups.push((&archived_in, access::last_to_revoke(&archived_in, owner, &source.archive.place).await?));
     }
+    let mut first_backup = None;
     if let Some(owner) = owner.as_ref().filter(|owner| options.second && !is_second_newer && !owner.role.is_copy()) {
         let first = Archive::open(&blobs, owner.into()).await?;
         if !matches!(history::newest(&first, &stores_without_metadata(config).await?).await?, Newest::Second { .. }) {
             later_backups.push((&blobs, owner.into()));
+            first_backup = Some(Origin { store: &blobs, owner: Some(owner), ..origin });
         }
     }
     let kind = ownership::kind_of(config);
@@ -206,6 +217,10 @@ pub async fn restore_with(
         }
         let (reached, mut notes) = (loaded.reached, loaded.notes.clone());
         notes.extend(refusal);
+        // The second store may have missed the last purges.
+        if let Some(first_backup) = first_backup.filter(|_| !options.undo_purges) {
+            purged += &first_backup.repeat_purges(&loaded.state).await?;
+        }
         let mut report = access::Report::default();
         for (store, place) in later_backups.into_iter().filter(|_| !options.undo_revocations) {
             source.progress.set("looking for later revocations", Done::Unknown);
@@ -358,7 +373,7 @@ async fn run_drill(
     options: Options,
 ) -> anyhow::Result<(Drilled, Option<Verdict>)> {
     let (store, owner, source) = open(config, wanted, options).await?;
-    let origin = Origin { store: &store, owner: owner.as_ref(), source: &source, is_second_store: options.second };
+    let origin = Origin { store: &store, owner: owner.as_ref(), source: &source, undo_purges: options.undo_purges };
     let mut purged = String::new();
     let repeat_purges = async |state: &Restored| {
         if !wanted.is_latest() {

@@ -1,10 +1,10 @@
 //! Deletes the objects that the state has queued for deletion. The keys are divided among the nodes by their hash; the leader
 //! also deletes keys that other nodes leave behind. A key is only reported as deleted after the store has confirmed it.
 
-use super::{STEP, STEP_LIMIT, Setup, keeps_everything, share::Share};
+use super::{STEP, STEP_LIMIT, Setup, ensure_deletable, keeps_everything, share::Share};
 use crate::{
-    blobstore::Key,
-    metadata::View,
+    blobstore::{BlobStore, Key},
+    metadata::{MetadataStore, View},
     workers::{Report, Scope, Worker, pace::Pace},
 };
 use anyhow::Context;
@@ -83,6 +83,30 @@ impl Memory {
         self.failed.retain(|_, (next, wait)| *next + *wait * 2 > now);
         self.others.retain(|_, seen| now.saturating_duration_since(*seen) < ORPHANED * 4);
     }
+}
+
+/// Deletes those of the `keys` that the state has queued, without waiting for the workers. For a purge, which has few keys.
+pub(crate) async fn delete_now(
+    metadata: &dyn MetadataStore,
+    store: &dyn BlobStore,
+    keys: &[&String],
+) -> anyhow::Result<()> {
+    let view = metadata.view()?;
+    let mut queued = Vec::new();
+    for key in keys {
+        if let Some(wire::Object { state: Some(wire::object::State::Deleting(_)) }) = view.object(key)? {
+            queued.push(key.parse::<Key>()?);
+        }
+    }
+    if queued.is_empty() || keeps_everything(&view)? {
+        return Ok(());
+    }
+    drop(view);
+
+    ensure_deletable(metadata, store).await?;
+    let deleted = store.delete(queued).await.into_iter().filter(|one| one.result.is_ok());
+    metadata.change(wire::DeletesDone { keys: deleted.map(|one| one.key.to_string()).collect() }).await?;
+    Ok(())
 }
 
 impl Delete {

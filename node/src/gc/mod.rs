@@ -14,7 +14,7 @@
 //! A purge leaves alone whatever is deleted while its preview is being read. It also keeps the older object of a layer
 //! that was uploaded again or merged, as long as the layer exists, because pulls and restores may need it for
 //! `gc.deletedelay`. Purged layers that a push relies on cannot be pulled, but its manifest makes them visible again. A
-//! push that relies on a purged platform manifest is rejected.
+//! push that has only checked a purged platform manifest, and has not sent it, is rejected.
 
 mod delete;
 mod foreign_layers;
@@ -33,6 +33,7 @@ mod sweep;
 mod tests;
 pub mod verify;
 
+pub(crate) use delete::delete_now;
 pub(crate) use foreign_layers::collect_links;
 pub use metrics::Metrics;
 pub use share::{Share, ShareOf};
@@ -106,20 +107,19 @@ impl Setup {
         Healer::new(self.metadata.clone(), self.blobs.clone())
     }
 
-    /// Fails unless the store's marker matches the metadata. In a wrong or unmounted store, all objects would seem to be missing.
-    async fn ensure_ours(&self) -> anyhow::Result<()> {
-        ensure_ours(&*self.metadata, &*self.blobs).await
-    }
-
-    /// Fails unless a majority recently had the same history as this node, and the store is ours. Otherwise this node's state may
-    /// be wrong, and objects that it does not record may be in use. Call this right before each request that deletes them.
     async fn ensure_deletable(&self) -> anyhow::Result<()> {
-        anyhow::ensure!(
-            self.metadata.is_agreed(),
-            "no quorum has confirmed this node's state recently: nothing is deleted until one does"
-        );
-        self.ensure_ours().await
+        ensure_deletable(&*self.metadata, &*self.blobs).await
     }
+}
+
+/// Fails unless a majority recently had the same history as this node, and the store is ours. Otherwise this node's state may be
+/// wrong, and objects that it does not record may be in use. Call this right before each request that deletes them.
+async fn ensure_deletable(metadata: &dyn MetadataStore, store: &dyn BlobStore) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        metadata.is_agreed(),
+        "no quorum has confirmed this node's state recently: nothing is deleted until one does"
+    );
+    ensure_ours(metadata, store).await
 }
 
 /// Value of `result`. If it is an error, `first` keeps it, unless there was an earlier one.

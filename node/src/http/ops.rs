@@ -135,7 +135,11 @@ pub(super) fn probe(path: &str, readiness: &watch::Receiver<Readiness>, health: 
 }
 
 fn json(status: StatusCode, value: &serde_json::Value) -> Response<Body> {
-    let mut response = full(status, value.to_string().into());
+    json_text(status, value.to_string().into())
+}
+
+pub(super) fn json_text(status: StatusCode, json: Vec<u8>) -> Response<Body> {
+    let mut response = full(status, json.into());
     response.headers_mut().insert(header::CONTENT_TYPE, headers::JSON);
     response
 }

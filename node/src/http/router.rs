@@ -23,7 +23,12 @@ use super::{
     },
     web,
 };
-use crate::{lifecycle::Lifecycle, proxy::Image};
+use crate::{
+    lifecycle::Lifecycle,
+    proxy::Image,
+    registry,
+    stateless::{REMOVALS_PARAMETER, removals_page},
+};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use http_body::Body as _;
 use hyper::body::Incoming;
@@ -146,6 +151,10 @@ impl Front {
             Route::Probe(path) => {
                 if let Some(operators) = self.operators() {
                     operators.fleet().note(&head.headers);
+                }
+                if let Some(cursor) = Query::of(&head.uri).get(REMOVALS_PARAMETER) {
+                    let page = self.registry().metadata().view().and_then(|view| removals_page(&view, &cursor));
+                    return Ok(ops::json_text(StatusCode::OK, page.map_err(registry::Error::from)?));
                 }
                 let Setup { readiness, health, .. } = self.setup();
                 ops::probe(path, readiness, health).ok_or(PathError::NotFound.into())

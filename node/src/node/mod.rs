@@ -269,6 +269,7 @@ impl Node {
             }
         }
         running.archiver = archive::open(&self.config, &self.raft, self.stores.clone(), backup_metrics)?;
+        self.start_cache_cleanup().await?;
         self.say(Readiness::Ready);
         self.start_workers(settings_of_gc, gc_metrics);
         self.supervisor

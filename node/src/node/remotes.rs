@@ -7,7 +7,7 @@ use crate::{
     events::{self, Pulls, Webhooks, settings::EventSettings},
     files::{Contents, Fingerprint},
     lifecycle::Lifecycle,
-    operator::{Operators, purge::with_push_reports},
+    operator::{Operators, purge::with_purge_answers},
     proxy::{self, Proxy},
     raft::RaftStore,
     registry::Registry,
@@ -132,7 +132,8 @@ impl Node {
     /// Gives the parts to the requests that begin from now on.
     pub(super) fn publish(&self, remotes: Arc<Remotes>, operators: &Operators) {
         self.upstreams.set(remotes.config.proxy.as_ref());
-        self.raft.serve_transfers(with_push_reports(self.registry.clone(), remotes.proxy().map(Proxy::handler)));
+        let of_proxy = remotes.proxy().map(Proxy::handler);
+        self.raft.serve_transfers(with_purge_answers(self.registry.clone(), operators.fleet().clone(), of_proxy));
         self.raft.set_fingerprints(remotes.config.fingerprints.clone());
         operators.set_proxy(remotes.proxy().cloned());
         *self.remotes.write() = remotes;

@@ -12,9 +12,10 @@ use crate::{
     raft::{RaftStore, Shrink},
     replication::PairingReview,
     sites::Sites,
-    stores::secondary::{FindLosses, RepairObjects},
+    stores::secondary::{FindLosses, RepairObjects, ScheduledPurges},
     workers::{
         audit_marks::{self, AuditMarks},
+        blob_cache::CacheCleanup,
         blocks::{self, Blocks},
         merge::BlobMerger,
         retention::Retention,
@@ -39,6 +40,16 @@ impl Node {
 
         self.start_store_workers();
         self.start_garbage_collection(gc_metrics);
+    }
+
+    /// The first step may empty the cache, so it comes before clients fill it.
+    pub(super) async fn start_cache_cleanup(&self) -> anyhow::Result<()> {
+        if let Some(cache) = self.registry.blob_cache() {
+            let cleanup = CacheCleanup { metadata: self.raft.clone(), cache: cache.clone() };
+            cleanup.step().await?;
+            self.supervisor.run(cleanup, CacheCleanup::INTERVAL);
+        }
+        Ok(())
     }
 
     fn start_registry_workers(&self) {
@@ -69,6 +80,7 @@ impl Node {
         self.supervisor.run(FindLosses::new(self.secondary.clone()), FindLosses::INTERVAL);
         if self.config.second_store.is_some() {
             self.supervisor.run(RepairObjects(self.secondary.clone()), RepairObjects::INTERVAL);
+            self.supervisor.run(ScheduledPurges(self.secondary.clone()), ScheduledPurges::INTERVAL);
         }
     }
 

@@ -167,7 +167,11 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         }
         Ask::PurgeImage(asked) => {
             let mut change = Change { object: Some("manifest"), ..Change::default() };
-            if let Ok(image) = asked.image.parse::<ImageName>() {
+            change.mode = asked.everywhere.then_some("everywhere");
+            change.reason = asked.reason.as_deref().map(|reason| cut(reason).to_owned());
+            if let Ok(digest) = asked.image.parse::<Digest>() {
+                change.digest = Some(digest.to_string());
+            } else if let Ok(image) = asked.image.parse::<ImageName>() {
                 change.repository = Some(image.repository.to_string());
                 match image.selector {
                     Selector::Tag(tag) => change.reference = Some(tag.to_string()),

@@ -190,7 +190,7 @@ pub struct Operators {
     webhook_sender: OnceLock<Arc<webhooks::Sender>>,
     layer_release: LayerRelease,
     slow_parts: overview::SlowParts,
-    fleet: FleetReports,
+    fleet: Arc<FleetReports>,
 }
 
 impl Operators {
@@ -226,7 +226,7 @@ impl Operators {
             storage: OnceLock::new(),
             webhook_sender: OnceLock::new(),
             slow_parts: Default::default(),
-            fleet: FleetReports::default(),
+            fleet: Arc::default(),
         })
     }
 
@@ -250,7 +250,7 @@ impl Operators {
         self.storage.get_or_init(|| storage);
     }
 
-    pub(crate) fn fleet(&self) -> &FleetReports {
+    pub(crate) fn fleet(&self) -> &Arc<FleetReports> {
         &self.fleet
     }
 
@@ -375,9 +375,9 @@ impl Operators {
                 reply::<GetStorage>(self.storage.get().context("the node is starting")?.answer(&asked).await?)
             }
             Ask::CheckPatterns(asked) => reply::<CheckPatterns>(desk.check_patterns(asked.repositories).await?),
-            Ask::PurgeImage(asked) => reply::<PurgeImage>(self.purge_image(&desk, asked).await?),
+            Ask::PurgeImage(asked) => reply::<PurgeImage>(self.purge_image(from, &desk, asked).await?),
             Ask::EmptyTrash(asked) => reply::<EmptyTrash>(self.empty_trash(&desk, asked).await?),
-            Ask::PurgeSecondStore(asked) => reply::<PurgeSecondStore>(self.secondary()?.purge(asked).await?),
+            Ask::PurgeSecondStore(asked) => reply::<PurgeSecondStore>(self.purge_second_store(asked).await?),
             Ask::GetLoad(_) => reply::<GetLoad>(self.raft.load().await),
             Ask::Collect(collect) => reply::<Collect>(desk.collect(collect).await?),
             Ask::GetCollection(_) => reply::<GetCollection>(desk.collection()?),

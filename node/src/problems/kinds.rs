@@ -32,6 +32,7 @@ kinds! {
     SETTINGS = "settings", Warning, "compare the output of flotilla config check on the nodes; see docs/members.md";
     MISSPELT = "settings", Warning, "correct the configuration file and restart the node, or remove the key; see docs/config.md";
     SECOND_STORE = "copy", Warning, "run flotillactl store status; see docs/second-store.md", FixSecondStore;
+    SCHEDULED_PURGE = "purge", Warning, "if nobody intended it, revoke that login and run flotillactl gc pause; otherwise wait, or run flotillactl store purge; see docs/second-store.md";
     HAZARD = "store", Warning, "correct the lifecycle rules or the storage class of the bucket; see docs/storage.md";
     CACHE = "cache", Warning, "add the names to proxy.local, or run flotillactl repository delete; see docs/pull-through.md";
     EXPIRING = "certificates", Warning, "follow docs/runbooks/certificates.md";

@@ -107,6 +107,10 @@ pub(crate) enum Command {
         /// passwords, members, rules and blocks
         #[arg(long, conflicts_with_all = ["list", "drill"])]
         undo_revocations: bool,
+        /// Also restore the images that were purged after the restore point, if the store still has their layers; usually
+        /// only the second store does
+        #[arg(long, conflicts_with = "list")]
+        undo_purges: bool,
         /// Move the existing metadata to a subdirectory of the data directory and keep it there
         #[arg(long, conflicts_with_all = ["list", "drill"])]
         set_aside: bool,

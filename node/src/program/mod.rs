@@ -76,11 +76,12 @@ pub fn main(commit: &str) -> ExitCode {
             second,
             accept_loss,
             undo_revocations,
+            undo_purges,
             set_aside,
             force,
             config,
         } => {
-            let options = command::Options { second, accept_loss, undo_revocations, record: !no_record };
+            let options = command::Options { second, accept_loss, undo_revocations, undo_purges, record: !no_record };
             let allowed = command::Allowed { force, set_aside };
             let wanted = command::Wanted { at, cluster };
             match drill {

@@ -116,6 +116,11 @@ impl Inner {
 }
 
 impl Registry {
+    /// The blob cache of this node, even if its store needs none at the moment.
+    pub(crate) fn blob_cache(&self) -> Option<&Arc<Hot>> {
+        self.0.settings.hot.as_ref()
+    }
+
     /// A registry over one metadata store and one blob store. Commits run as tasks of `lifecycle`.
     pub fn new(
         metadata: Arc<dyn MetadataStore>,

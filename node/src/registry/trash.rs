@@ -9,7 +9,8 @@ use flotilla_proto::{
     metadata::{
         REMOVAL_LEVEL, TAGS_DELETED_MAX,
         changes::{
-            DeleteRepositoryOutcome, PurgeOutcome, TrashRepositoryOutcome, UndeleteManifestOutcome, UndeleteTagOutcome,
+            DeleteRepositoryOutcome, PurgeManifestsOutcome, PurgeOutcome, TrashRepositoryOutcome,
+            UndeleteManifestOutcome, UndeleteTagOutcome,
         },
     },
     oci::{Digest, Reference, ReferenceError, RepositoryName},
@@ -63,7 +64,27 @@ impl Registry {
         self.guard(grant, Effect::DeleteManifest(digest)).await.map(drop)
     }
 
-    /// The first step of a purge (`metadata::state::purge`). Returns false if something protects the image.
+    /// Executes one command of a plan that purges `image` (`metadata::state::purge`). Returns false if something protects an image.
+    pub(crate) async fn purge_manifests(
+        &self,
+        grant: &Grant<Delete>,
+        image: Digest,
+        command: &wire::PurgeManifests,
+    ) -> Result<bool, Error> {
+        loop {
+            let outcome = if command.ignores_guard {
+                self.write(grant, command.clone()).await?
+            } else {
+                let guarded = |guard| wire::PurgeManifests { guard, ..command.clone() };
+                self.write_guarded(grant, Effect::DeleteManifest(image), guarded).await?
+            };
+            if let PurgeManifestsOutcome::Done(done) = outcome {
+                return Ok(done.count > 0);
+            }
+        }
+    }
+
+    /// The same for a whole plan at feature level 7.
     pub(crate) async fn purge_image(&self, grant: &Grant<Delete>, digest: Digest) -> Result<bool, Error> {
         let name = grant.repository();
         let command =

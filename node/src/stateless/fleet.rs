@@ -35,6 +35,8 @@ pub(super) struct NodeReport {
     /// True while it asks no peer, because most are silent.
     pub(super) is_isolated: bool,
     pub(super) digest_mismatches: u64,
+    /// Number of the last record of removed blobs that its cache has processed.
+    pub(super) removals: u64,
 }
 
 impl NodeReport {
@@ -74,6 +76,16 @@ impl FleetReports {
         if let Some(report) = json.and_then(|json| serde_json::from_slice::<NodeReport>(json).ok()) {
             self.0.insert(report.id, (report, Instant::now()));
         }
+    }
+
+    /// Names for some of the live nodes whose caches have not reached this record of removed blobs.
+    pub(crate) fn behind(&self, removal: u64) -> Vec<String> {
+        let live = self.0.iter().filter(|(_, (_, at))| at.elapsed() < REPORT_LIFE).map(|(_, (report, _))| report);
+        let name = |report: NodeReport| match report.address {
+            Some(address) => format!("the stateless node {address}"),
+            None => "a stateless node without peers".to_owned(),
+        };
+        live.filter(|report| report.removals < removal).take(LISTED_MAX).map(name).collect()
     }
 
     /// `None` if no node has reported recently.

@@ -10,8 +10,9 @@ use super::{
 use crate::{config::Host, telemetry::spans};
 use bytes::Bytes;
 use flotilla_client::http::{Body, Client, Reply};
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use rand::seq::IteratorRandom as _;
 use std::{
     convert::Infallible,
     future::pending,
@@ -111,11 +112,12 @@ impl Members {
     }
 
     /// Follows the addresses of the members, and probes them. `report` learns if any is ready, or else why none is.
-    /// `describe_node` gives the content of each probe.
-    pub(super) async fn watch(
+    /// `describe_node` gives the content of each probe. `before_ready` gets the first ready member after a time without one.
+    pub(super) async fn watch<F: Future<Output = ()>>(
         &self,
         report: impl Fn(Result<(), String>),
         describe_node: impl Fn() -> NodeReport,
+        before_ready: impl Fn(Arc<Server>) -> F,
     ) -> Infallible {
         let create = |address, base_url| {
             let headers = HeaderMap::from_iter([(STATELESS, Wants::Bytes.header_value())]);
@@ -137,10 +139,14 @@ impl Members {
             members.iter().for_each(|member| member.probe_headers.lock().clone_from(&headers));
 
             // The first ready member is reported at once, whatever time a silent one takes.
-            let mut probes: FuturesUnordered<_> = members.iter().map(|member| member.probe()).collect();
-            has_ready_member = false;
-            while let Some(health) = probes.next().await {
+            let mut probes: FuturesUnordered<_> =
+                members.iter().map(|member| member.probe().map(move |health| (member, health))).collect();
+            let had_ready_member = std::mem::take(&mut has_ready_member);
+            while let Some((member, health)) = probes.next().await {
                 if health == Health::Ready {
+                    if !had_ready_member && !has_ready_member {
+                        before_ready(member.clone()).await;
+                    }
                     has_ready_member = true;
                     report(Ok(()));
                 }
@@ -151,6 +157,11 @@ impl Members {
             }
             sleep(PROBE_INTERVAL).await;
         }
+    }
+
+    /// Any ready member. It does not count as a turn, so that the requests of clients stay evenly spread.
+    pub(super) fn any_ready(&self) -> Option<Arc<Server>> {
+        self.pool.servers().iter().filter(|member| member.is_ready()).choose(&mut rand::rng()).cloned()
     }
 
     /// The members in the order in which the next request tries them: ready ones in turn, and then the others. Those that

@@ -5,7 +5,7 @@
 //! and `relay` passes a response on. `blob` reads through the `blobcache`, for which `fetch` gets the
 //! missing blocks: from one of the `peers`, from the bucket, or from a member. `server` is one member or peer, and
 //! `pool` has all that a setting names. `verify` checks the digests of whole blobs, and `fleet` tells the members
-//! about the node.
+//! about the node. `removals` learns from them which blobs to drop.
 //!
 //! Four modules make the decisions, without I/O or a clock, so that the simulation in `benches` runs the same code: `tree` and `search`
 //! say which source to ask, `avoidance` which one to leave out, and `congestion` paces the fetches.
@@ -26,6 +26,7 @@ mod peers;
 mod pool;
 pub(crate) mod protocol;
 mod relay;
+mod removals;
 mod search;
 mod server;
 mod tree;
@@ -35,6 +36,7 @@ pub(crate) use blob::RemoteBlob;
 pub(crate) use fleet::FleetReports;
 pub(crate) use members::{MemberRequest, RequestContent};
 pub(crate) use relay::{Relayed, RelayedBody};
+pub(crate) use removals::{REMOVALS_PARAMETER, removals_page};
 pub(crate) use tree::BlockName;
 
 use crate::{blobcache::Hot, config, lifecycle::Lifecycle, telemetry::Throttle};
@@ -51,6 +53,7 @@ use metrics::{ByteSource, Metrics};
 use parking_lot::Mutex;
 use peers::Peers;
 use prometheus_client::registry::Registry;
+use server::Server;
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 use verify::Verifier;
 
@@ -94,6 +97,8 @@ pub(crate) struct StatelessNode {
     confirmed_tickets: blob::ConfirmedTickets,
     congestion: Mutex<Congestion>,
     verifier: Verifier,
+    /// Lets one request for removed blobs run at a time.
+    removals_turn: tokio::sync::Mutex<()>,
     metrics: Metrics,
     failure_warnings: Throttle,
     lifecycle: Lifecycle,
@@ -125,6 +130,7 @@ impl StatelessNode {
             confirmed_tickets: blob::ConfirmedTickets::default(),
             congestion: Mutex::default(),
             verifier: Verifier::default(),
+            removals_turn: tokio::sync::Mutex::default(),
             metrics,
             failure_warnings: Throttle::default(),
             lifecycle: lifecycle.clone(),
@@ -140,8 +146,11 @@ impl StatelessNode {
             }
         };
         let id = rand::random();
+        // The first page may empty the cache, so it comes before clients fill it.
+        let before_ready = |member: Arc<Server>| async move { _ = self.drop_removed(&member).await };
         tokio::select! {
-            never = self.members.watch(report, || self.describe(id)) => never,
+            never = self.members.watch(report, || self.describe(id), before_ready) => never,
+            never = self.follow_removals() => never,
             never = watch_peers => never,
         }
     }
@@ -159,6 +168,7 @@ impl StatelessNode {
             failed_peers: peers.iter().filter(|peer| !peer.is_ready()).count() as u64,
             is_isolated: self.peers.as_ref().is_some_and(Peers::is_isolated),
             digest_mismatches: self.metrics.digest_mismatches.get(),
+            removals: self.hot.removal_cursor().map_or(0, |cursor| cursor.number),
         }
     }
 

@@ -167,16 +167,16 @@ pub(crate) enum Sharing<'a> {
     AllRepositories,
     /// For the pull-through cache, whose blocks are shared before their digest is verified. An upstream can send any bytes
     /// for a digest, so they must not reach the clients of another repository, or be mixed with those of another attempt to
-    /// download the blob. This has the id of the attempt.
+    /// download the blob. This has the id of the attempt, which belongs to one repository.
     OneDownload(&'a [u8]),
 }
 
 impl Sharing<'_> {
     /// All versions should compute the same, or their nodes keep two copies.
-    pub(crate) fn id(self, repository: &RepositoryName, digest: Digest, size: u64) -> String {
+    pub(crate) fn id(self, digest: Digest, size: u64) -> String {
         let scope = match self {
             Self::AllRepositories => String::new(),
-            Self::OneDownload(attempt) => format!("{repository}:{}", hex::encode(attempt)),
+            Self::OneDownload(attempt) => hex::encode(attempt),
         };
         hex::encode(&Sha256::digest(format!("{scope}@{digest}/{size}"))[..16])
     }

@@ -1614,6 +1614,25 @@ components:
           description: True if there may be holders that were not found or counted.
           type: boolean
       type: object
+    OpKeptManifest:
+      description: A platform or attachment of a purged image that something else holds.
+      properties:
+        image:
+          description: '`REPOSITORY@DIGEST`.'
+          type: string
+        lost_tags:
+          description: Its tags that are named after a purged image. They move to the trash.
+          items:
+            type: string
+          type: array
+        reason:
+          description: The reason, for people.
+          type: string
+      required:
+      - image
+      - reason
+      - lost_tags
+      type: object
     OpLastDrill:
       description: The result of the last `flotilla restore --drill` of one store.
       properties:
@@ -2328,6 +2347,33 @@ components:
     OpPassword:
       description: A password, which is never printed.
       type: string
+    OpPlace:
+      description: The kinds of places in which purged content can remain.
+      oneOf:
+      - const: registry
+        description: Clients can still pull it, because something else holds it.
+        type: string
+      - const: first_store
+        description: The first store has objects that no client can pull.
+        type: string
+      - const: second_store
+        description: The second store has copies.
+        type: string
+      - const: old_versions
+        description: A bucket keeps old versions of deleted objects, or may do so.
+        type: string
+      - const: blob_cache
+        description: The blob cache of a member or a stateless node.
+        type: string
+      - const: metadata_backup
+        description: A metadata backup does not have the purge yet, so a restore from it would serve the image.
+        type: string
+      - const: other_site
+        description: A replica, a replication target or source, or an upstream.
+        type: string
+      - const: adopted_storage
+        description: The storage of registry:2, during its adoption.
+        type: string
     OpPlan:
       description: Effect of a document.
       properties:
@@ -2476,6 +2522,10 @@ components:
           format: uint64
           minimum: 0
           type: integer
+        complete:
+          default: false
+          description: True if the purge has run, and `remaining` is empty.
+          type: boolean
         deleted_until:
           anyOf:
           - $ref: '#/components/schemas/OpTime'
@@ -2484,7 +2534,7 @@ components:
           description: For [`EmptyTrash`], the time of the last deletion that it covers.
         image:
           default: null
-          description: For [`PurgeImage`], the image as `REPOSITORY@DIGEST`.
+          description: For [`PurgeImage`], the image as `REPOSITORY@DIGEST`, or only the digest if it is purged everywhere.
           type:
           - string
           - 'null'
@@ -2494,27 +2544,57 @@ components:
           items:
             $ref: '#/components/schemas/OpKeptLayer'
           type: array
+        kept_manifests:
+          default: []
+          description: Platforms and attachments of the image that stay.
+          items:
+            $ref: '#/components/schemas/OpKeptManifest'
+          type: array
         last_purge:
           default: null
           description: For [`PurgeSecondStore`], an opaque token for the last purge that it covers.
           type:
           - string
           - 'null'
+        layers:
+          default: []
+          description: For [`PurgeImage`], all layers and configurations that go.
+          items:
+            $ref: '#/components/schemas/OpPurgedLayer'
+          type: array
         lost:
           $ref: '#/components/schemas/OpNames'
           default:
             count: 0
             first: []
           description: Images, tags and repositories that can no longer be undeleted.
+        manifests:
+          default: []
+          description: For [`PurgeImage`], all manifests that go.
+          items:
+            $ref: '#/components/schemas/OpPurgedManifest'
+          type: array
         more:
           default: false
           description: True if the trash has more than one request handles. Send it again for the rest.
           type: boolean
         notes:
           default: []
-          description: The effect on point-in-time restores, and the places where copies remain.
+          description: The effect on point-in-time restores, and the copies that the cluster cannot know of.
           items:
             type: string
+          type: array
+        plan:
+          default: null
+          description: For [`PurgeImage`], an opaque token for the manifests, tags and layers that go.
+          type:
+          - string
+          - 'null'
+        remaining:
+          default: []
+          description: The places that still have some of the content. In a dry run, those that would.
+          items:
+            $ref: '#/components/schemas/OpRemainder2'
           type: array
         running:
           $ref: '#/components/schemas/OpNames'
@@ -2547,6 +2627,42 @@ components:
       required:
       - repositories
       - bytes
+      type: object
+    OpPurgedLayer:
+      description: A layer or configuration that a purge removes.
+      properties:
+        bytes:
+          description: Bytes that its copies use in the first store; 0 if it was collected or purged before.
+          format: uint64
+          minimum: 0
+          type: integer
+        digest:
+          description: Its digest.
+          type: string
+      required:
+      - digest
+      - bytes
+      type: object
+    OpPurgedManifest:
+      description: A manifest that a purge removes.
+      properties:
+        deleted:
+          description: True if it is in the trash, or its repository is.
+          type: boolean
+        image:
+          description: '`REPOSITORY@DIGEST`.'
+          type: string
+        pushed:
+          $ref: '#/components/schemas/OpTime'
+          description: Time of its first push to the repository.
+        tags:
+          $ref: '#/components/schemas/OpNames'
+          description: Its tags, including deleted ones.
+      required:
+      - image
+      - tags
+      - pushed
+      - deleted
       type: object
     OpQueue:
       description: A queue of garbage collection.
@@ -2680,6 +2796,30 @@ components:
           default: ''
           description: The explanation.
           type: string
+      type: object
+    OpRemainder2:
+      description: Purged content that still exists somewhere.
+      properties:
+        detail:
+          description: The exact place and the next step, for people.
+          type: string
+        keys:
+          description: The keys of the objects, if the place is a store and has at most 1,000 of them.
+          items:
+            type: string
+          type: array
+        place:
+          $ref: '#/components/schemas/OpPlace'
+          description: The kind of place.
+        until:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: The time by which it goes by itself, if that is known.
+      required:
+      - place
+      - detail
+      - keys
       type: object
     OpRemedy:
       description: An action that solves a problem. Commands run on a node in `nodes`, or else on the node that has shown the problem.
@@ -6428,10 +6568,25 @@ paths:
                   default: false
                   description: Change nothing.
                   type: boolean
+                everywhere:
+                  description: Purge the digest in every repository, even with immutable tags, and in the second store. The images that contain it go, too.
+                  type: boolean
                 image:
                   default: ''
-                  description: '`REPOSITORY:TAG` or `REPOSITORY@DIGEST`. After a dry run, send its [`Purge::image`]: the tag may have moved.'
+                  description: |-
+                    `REPOSITORY:TAG` or `REPOSITORY@DIGEST`. With `everywhere`, also the digest of an image or a layer alone. After a dry run,
+                    send its [`Purge::image`]: the tag may have moved.
                   type: string
+                plan:
+                  description: The [`Purge::plan`] of a dry run. The request is refused if it would remove anything else.
+                  type:
+                  - string
+                  - 'null'
+                reason:
+                  description: The reason, for the audit log. `everywhere` needs one, except in a dry run.
+                  type:
+                  - string
+                  - 'null'
               type: object
         required: true
       responses:
@@ -6444,8 +6599,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: |-
-        Deletes an image permanently, also if it is in the trash, and frees its layers. Layers that another image or a push in progress
-        needs stay.
+        Deletes an image permanently, also if it is in the trash or was collected, with its platforms, attachments and layers. Those that
+        something else holds stay.
   /operations/PurgeProxy:
     post:
       description: Needs a place in `admins` of the policy.

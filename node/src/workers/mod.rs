@@ -5,6 +5,7 @@
 //! the due items, then proposes a change that is safe to repeat.
 
 pub mod audit_marks;
+pub(crate) mod blob_cache;
 pub(crate) mod blocks;
 pub(crate) mod credentials;
 pub(crate) mod merge;

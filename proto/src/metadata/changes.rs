@@ -3,8 +3,8 @@
 use super::{
     ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CONTENT_LEVEL, COPIED_TIMES_LEVEL,
     CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL, LARGE_BLOBS_LEVEL, LOCAL_USERS_LEVEL, NAMESPACES_LEVEL, PURGE_LEVEL,
-    REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, RESTORE_QUOTAS_LEVEL, ROBOT_EDITS_LEVEL, SITES_LEVEL,
-    STORES_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
+    PURGE_PLANS_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, RESTORE_QUOTAS_LEVEL, ROBOT_EDITS_LEVEL,
+    SITES_LEVEL, STORES_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
 };
 use crate::wire::metadata::{self as wire, command, outcome};
 
@@ -229,6 +229,8 @@ changes! {
     UndeleteRepository(REMOVAL_LEVEL, Awaited, AnyNode) => UndeleteRepositoryOutcome { Done, RepositoryUnknown };
     RestoreWithinQuotas(RESTORE_QUOTAS_LEVEL, Awaited, AnyNode) => RestoreOutcome { RunUndone, Done, RepositoryUnknown, Forbidden };
     PurgeImage(PURGE_LEVEL, Awaited, AnyNode) => PurgeOutcome { Done, ManifestShrunk, ManifestReferenced, ManifestUnknown, RepositoryUnknown };
+    PurgeManifests(PURGE_PLANS_LEVEL, Awaited, AnyNode) => PurgeManifestsOutcome { Done, ManifestShrunk };
+    ScheduleSecondStorePurge(PURGE_PLANS_LEVEL, Later, AnyNode) => Done;
     EmptyTrash(PURGE_LEVEL, Later, AnyNode) => Done;
     FreePurged(PURGE_LEVEL, Later, AnyNode) => Collected;
     PurgeCached(PURGE_LEVEL, Later, AnyNode) => Collected;

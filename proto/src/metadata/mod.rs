@@ -93,7 +93,8 @@ pub const IMPROVEMENTS: &[&str] = &[
     "a foreign layer that is pushed after its manifest belongs to the image; signatures in a repository of their own stay as long \
      as their image; changed retention rules also match images whose tag is named after a digest; replication rules remember \
      the tags that they have copied to and from other kinds of registries; local, LDAP and OIDC users have no access without a \
-     rule; new secrets of robots also expire while the cluster is down",
+     rule; new secrets of robots also expire while the cluster is down; `flotillactl delete --purge --everywhere` works, and \
+     purges reach the blob caches and the older copies in the second store",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -206,6 +207,8 @@ pub const SAFE_ACCESS_LEVEL: u32 = 8;
 /// Feature level from which the secrets of people who have left get an end, a webhook can be confirmed, and a held standby applies
 /// removals.
 pub const REVOCATION_LEVEL: u32 = 8;
+/// Feature level from which a purge names each manifest, the trash has an index, and the state remembers what was removed.
+pub const PURGE_PLANS_LEVEL: u32 = 8;
 /// The levels of earlier releases, in which all users have full access without rules. A new cluster goes from level 1 straight to
 /// the newest one.
 pub const FULL_ACCESS_LEVELS: std::ops::Range<u32> = 2..SAFE_ACCESS_LEVEL;

@@ -331,6 +331,26 @@ fn commands() -> Vec<(&'static str, Command)> {
             links: vec![wire::HiddenLink { repository_id: id(1), digest: digest(2), lease: 3 }],
             lists: vec![wire::CondemnedId { at_mono: 4, segment_list: id(5) }],
             forget_before_mono: 6,
+            ..Default::default()
+        }),
+        Command::PurgeManifests(wire::PurgeManifests {
+            repository: name(),
+            repository_id: id(1),
+            images: vec![digest(2)],
+            parts: vec![digest(3)],
+            links: vec![digest(4)],
+            guard: Some(wire::Guard { version: 5, ..Default::default() }),
+            ignores_guard: true,
+        }),
+        Command::ScheduleSecondStorePurge(wire::ScheduleSecondStorePurge {
+            purge: Some(wire::SecondStorePurge {
+                blobs: vec![digest(1)],
+                due_mono: 2,
+                by: "ann".to_owned(),
+                reason: "leak".to_owned(),
+                delay_ms: 4,
+            }),
+            finished: vec![id(3)],
         }),
         Command::PurgeCached(wire::PurgeCached { until_mono: 1 }),
         Command::SetUsers(wire::SetUsers {
@@ -371,6 +391,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::PurgeImage(_) => "purge_image",
             Command::EmptyTrash(_) => "empty_trash",
             Command::FreePurged(_) => "free_purged",
+            Command::PurgeManifests(_) => "purge_manifests",
+            Command::ScheduleSecondStorePurge(_) => "schedule_second_store_purge",
             Command::PurgeCached(_) => "purge_cached",
             Command::SetUsers(_) => "set_users",
             Command::UpdateRobot(_) => "update_robot",

@@ -394,3 +394,28 @@ fn records_of_namespaces_keep_their_bytes() {
     check_record("webhook", webhook());
     check_record("description", wire::Description { version: 1, text: "# App".to_owned() });
 }
+
+#[test]
+fn records_of_purge_plans_keep_their_bytes() {
+    use wire::removed::Content;
+    let removed = |content| wire::Removed { digest: digest(1), at_mono: 2, content: Some(content) };
+    let manifest =
+        wire::RemovedManifest { repository: name(), blobs: vec![digest(3)], parts: vec![digest(4)], is_purged: true };
+    check_record("removed_manifest", removed(Content::Manifest(manifest)));
+    check_record(
+        "removed_copy",
+        removed(Content::Copy(wire::RemovedCopy { segment_list: id(3), objects: vec![segment()] })),
+    );
+    let attachment = wire::RemovedAttachment { repository: name(), digest: digest(3) };
+    check_record("removed_attachment", removed(Content::Attachment(attachment)));
+    check_record("purged_blob", wire::Purged { blob: digest(1), has_recorded_parts: true, ..Default::default() });
+    check_record("held_part", wire::Manifest { awaits_index_mono: 1, rollback_mono: 2, ..Default::default() });
+    check_record(
+        "cluster_with_removals",
+        wire::Cluster { unindexed_trash: id(1), removed: 2, removed_since_mono: 3, ..Default::default() },
+    );
+    check_record(
+        "freeing_of_removed_blobs",
+        wire::FreePurged { blobs: vec![digest(1)], forget_removed_before_mono: 2, ..Default::default() },
+    );
+}

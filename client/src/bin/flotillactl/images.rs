@@ -13,21 +13,25 @@ use flotilla_proto::{
     admin::{
         Deleted,
         ask::{self, DeleteImage, GetTrash, Inspect},
+        purge::PurgeImage,
     },
-    oci::{DigestPrefix, ImageName, Selector},
+    oci::{Digest, DigestPrefix, ImageName, Selector},
 };
+use std::process::ExitCode;
 
 /// Delete a tag, or an image and all its tags; use `undelete` to restore it
 ///
 /// Given a tag, deletes only that tag; the image can still be pulled by digest. Given a digest or --image, deletes the
-/// image with all its tags and signatures. --purge deletes the image permanently, including from the trash.
+/// image with all its tags and signatures. --purge deletes the image permanently, including from the trash. It shows its plan first, and
+/// prints `Purged` only if no copy remains. With --everywhere, it exits with 3 if one does.
 #[derive(Args)]
 #[command(after_help = "flotillactl delete team/app:v1\n\
     flotillactl delete --image team/app:v1\n\
     flotillactl delete team/app@sha256:75de3463cef1\n\
-    flotillactl delete --purge team/app:leaked")]
+    flotillactl delete --purge team/app:leaked\n\
+    flotillactl delete --purge --everywhere --reason INC-42 team/app:leaked")]
 pub(crate) struct Delete {
-    /// REPOSITORY:TAG or REPOSITORY@DIGEST
+    /// REPOSITORY:TAG or REPOSITORY@DIGEST; with --everywhere, also the whole digest of an image or a layer
     #[arg(value_name = "IMAGE")]
     what: String,
     /// Delete the image that the tag points to, including all its tags
@@ -36,6 +40,13 @@ pub(crate) struct Delete {
     /// Delete the image permanently and free its layers immediately; admins and operators only
     #[arg(long)]
     purge: bool,
+    /// With --purge: purge the digest, and all images that contain it, in every repository and in the second store, even if
+    /// their tags are immutable
+    #[arg(long, requires = "purge")]
+    everywhere: bool,
+    /// With --purge: the reason, for the audit log; required with --everywhere
+    #[arg(long, requires = "purge", value_name = "TEXT")]
+    reason: Option<String>,
     /// With --purge: show what would be freed and lost, without deleting anything
     #[arg(long, requires = "purge")]
     dry_run: bool,
@@ -76,11 +87,20 @@ pub(crate) fn exact(text: &str) -> anyhow::Result<ImageName> {
     Ok(image)
 }
 
-pub(crate) async fn delete(node: &Node, Delete { what, image, purge, dry_run, yes }: Delete) -> anyhow::Result<()> {
-    if purge {
-        return purge::image(node, exact(&what)?.to_string(), &Confirmation { dry_run, yes }).await;
+pub(crate) async fn delete(node: &Node, arguments: Delete) -> anyhow::Result<ExitCode> {
+    let Delete { what, image, purge, everywhere, reason, dry_run, yes } = arguments;
+    if !purge {
+        return move_to_trash(node, what, image).await.map(|()| ExitCode::SUCCESS);
     }
 
+    ensure!(!everywhere || dry_run || reason.is_some(), "--everywhere needs --reason, for the audit log");
+    let image = if what.parse::<Digest>().is_ok() { what } else { exact(&what)?.to_string() };
+    let request = PurgeImage { image, everywhere, reason, ..PurgeImage::default() };
+    purge::image(node, request, &Confirmation { dry_run, yes }).await
+}
+
+/// Without `image`, a tag is deleted alone.
+async fn move_to_trash(node: &Node, what: String, image: bool) -> anyhow::Result<()> {
     let (name, asked) = (exact(&what)?, node.open()?);
     let found = asked.ask(Inspect { image: name.to_string(), platform: None }).await?;
     let (repository, tag) = (found.repository, found.tag.filter(|_| !image));

@@ -233,7 +233,7 @@ async fn run() -> anyhow::Result<ExitCode> {
         Command::Tags(command) => lists::tags(node, command).await?,
         Command::Inspect(command) => inspect::run(node, command).await?,
         Command::Why(command) => why::run(node, command).await?,
-        Command::Delete(command) => images::delete(node, command).await?,
+        Command::Delete(command) => return images::delete(node, command).await,
         Command::Trash(command) => images::trash(node, command).await?,
         Command::Undelete(command) => images::undelete(node, command).await?,
         Command::History(command) => history::show(node, command).await?,

@@ -7,5 +7,5 @@ mod queues;
 mod trial;
 mod why;
 
-pub use purge::{ImageRefusal, PurgePlan, TagTarget};
+pub use purge::{ImageRefusal, PurgePlan, PurgeTarget, TagTarget, TargetState, digest_text};
 pub use trial::Trial;

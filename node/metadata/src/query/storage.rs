@@ -145,10 +145,14 @@ impl Reader<'_> {
     fn classify_blobs(&self, repository: &wire::Repository, blobs: &mut Blobs) -> Result<(), Error> {
         let id = repository.id.as_ref();
         let tagged = self.tagged_manifests(id)?;
+        let mono = self.view.mono()?;
         self.each(&key(Table::Manifest, &[id]), |digest, manifest: wire::Manifest| {
             let purpose = match manifest.waits {
                 Some(Waits::UsedMono(_)) => Purpose::Cache,
                 _ if tagged.contains(&short(digest)) => Purpose::Tagged,
+                // `gc purge` leaves these two.
+                Some(Waits::LostMono(_)) if manifest.awaits_index_mono > mono => Purpose::Uploads,
+                Some(Waits::LostMono(_)) if manifest.rollback_mono > mono => Purpose::Untagged,
                 // A platform or a signature of a deleted image.
                 Some(Waits::LostMono(_)) if manifest.uncounted => Purpose::Trash,
                 Some(Waits::LostMono(_) | Waits::UntaggedMono(_)) | None => Purpose::Untagged,

@@ -3,7 +3,7 @@
 use super::apply::{Applied, Machine, UNSUPPORTED, is_digest, is_id};
 use super::keys::{Table, key};
 use super::mutant::Mutant;
-use super::purge::is_hidden;
+use super::purge::{is_hidden, is_hidden_everywhere};
 use super::repositories::is_name;
 use super::tables::TablesError;
 use crate::Outcome;
@@ -89,6 +89,8 @@ impl Machine<'_> {
         self.cluster.commits += 1;
         let mut blob = match known {
             Some(blob) if self.keeps_bytes(&blob, &session, upload) => {
+                // The second store and the blob caches may have the duplicate already.
+                self.remember_copy(&command.digest, id)?;
                 self.list_to_garbage(id, session.segments)?;
                 blob
             }
@@ -170,7 +172,7 @@ impl Machine<'_> {
             }
         }
         let Some(mut blob) = self.usable_blob(digest)? else { return Ok(BLOB_UNKNOWN) };
-        if command.from.is_none() && self.is_hidden_everywhere(digest, &blob)? {
+        if command.from.is_none() && is_hidden_everywhere(&*self.tables, digest, &blob)? {
             return Ok(BLOB_UNKNOWN);
         }
         let links = blob.links;

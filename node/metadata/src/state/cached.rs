@@ -135,6 +135,7 @@ impl Machine<'_> {
             // It stays in the queue for the next command.
             self.put(&record, &manifest)?;
         } else {
+            self.remember_manifest(id, digest, &manifest, false)?;
             self.drop_manifest(&mut repository, digest, &mut manifest)?;
             if !repository.cached {
                 // It may have held manifests that were pushed after the configuration had changed.

@@ -32,6 +32,7 @@ impl Machine<'_> {
         self.drop_adopted(PRUNED_PER_TICK)?;
         self.index_older_pushes()?;
         self.locate_older_records()?;
+        self.index_older_trash()?;
         self.count_older_links()?;
         self.count_set_aside()?;
         self.tick_usage_days(PRUNED_PER_TICK)?;
@@ -62,6 +63,7 @@ impl Machine<'_> {
         self.knows_level(command.level.max(1))?;
         let had_index = self.has_push_index();
         let had_locations = self.has_locations();
+        let had_purge_plans = self.has_purge_plans();
         if self.cluster.feature_level < CONTENT_LEVEL && command.level >= CONTENT_LEVEL {
             self.begin_foreign_layer_scan()?;
         }
@@ -69,6 +71,13 @@ impl Machine<'_> {
         if self.has_locations() && !had_locations {
             self.cluster.unlocated = key(Table::Link, &[]).into();
             self.locate_older_records()?;
+        }
+        if self.has_purge_plans() && !had_purge_plans {
+            // A new cluster has removed nothing.
+            let has_had_blobs = self.cluster.commits > 0 || self.cluster.blobs > 0;
+            self.cluster.removed_since_mono = if has_had_blobs { self.cluster.mono } else { 0 };
+            self.cluster.unindexed_trash = key(Table::Trash, &[]).into();
+            self.index_older_trash()?;
         }
         if self.has_push_index() && !had_index {
             self.cluster.unindexed = key(Table::Repository, &[]).into();

@@ -77,6 +77,7 @@ impl Machine<'_> {
             if let Some(mut trashed) = self.get::<wire::Trashed>(&in_trash)? {
                 add_layers(trashed.manifest.get_or_insert_default(), layers);
                 self.put(&in_trash, &trashed)?;
+                self.add_to_index(&in_trash)?;
             }
         }
         self.cluster.foreign_layer_scan.clone_from(&command.next);

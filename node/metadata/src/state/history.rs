@@ -78,6 +78,9 @@ impl Machine<'_> {
         let left = before.cloned().map_or_else(deleted, |before| Ok::<_, TablesError>(Some(before)))?;
         let Some(left) = left.filter(|left| left.digest != to) else { return Ok(()) };
         if let Some(mut manifest) = self.manifest(id, &left.digest)? {
+            if self.has_purge_plans() {
+                manifest.rollback_mono = manifest.rollback_mono.max(undo_end.unwrap_or(0));
+            }
             manifest.held_mono = manifest.held_mono.max(undo_end.unwrap_or(0));
             manifest.needed_mono = manifest.needed_mono.max(manifest.held_mono).max(self.lease_end());
             self.put(&key(Table::Manifest, &[id, &left.digest]), &manifest)?;

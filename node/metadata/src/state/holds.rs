@@ -4,7 +4,7 @@
 //! Apply uses these answers from `REMOVAL_LEVEL` on, so they may only change with a feature level.
 
 use super::keys::{Table, key};
-use super::records::{get, scan};
+use super::records::{get, key_suffixes, scan};
 use super::tables::{Tables, TablesError};
 use super::{cached::is_cached, running, sites};
 use bytes::Bytes;
@@ -337,8 +337,6 @@ impl<'a> Holds<'a> {
 
     /// The last fields of the entries that an index table has for a manifest.
     fn entries(&self, table: Table, digest: &[u8], limit: usize) -> Result<Vec<Bytes>, TablesError> {
-        let prefix = key(table, &[self.id, digest]).len();
-        let found = scan(self.tables, table, &[self.id, digest], limit)?;
-        Ok(found.into_iter().map(|(entry, _)| Bytes::from(entry).slice(prefix..)).collect())
+        key_suffixes(self.tables, table, &[self.id, digest], limit)
     }
 }

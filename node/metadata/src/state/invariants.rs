@@ -10,6 +10,7 @@
 mod access;
 mod events;
 mod keeping;
+mod purges;
 mod pushes;
 mod scans;
 mod sum;
@@ -41,6 +42,8 @@ pub fn violations(tables: &dyn Tables) -> Result<Vec<String>, TablesError> {
     check.tags()?;
     check.pushes()?;
     check.trash()?;
+    check.trash_index()?;
+    check.removed()?;
     check.keeping()?;
     check.objects()?;
     check.memory()?;

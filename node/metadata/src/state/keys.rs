@@ -84,6 +84,16 @@ pub enum Table {
     Breaker = 0x44,
     /// mono, log index, object key or digest → `Purged`
     Purged = 0x45,
+    /// digest, mono, list → nothing: condemned lists by their blob
+    CondemnedOf = 0x46,
+    /// repository, digest, byte of a `TrashUse`, deleted manifest or tag → nothing: what in the trash refers to a digest
+    TrashUse = 0x47,
+    /// number → `Removed`
+    Removed = 0x48,
+    /// digest, number → nothing
+    RemovedOf = 0x49,
+    /// due mono, log index, its first blob → `SecondStorePurge`
+    SecondStorePurge = 0x4a,
     /// request id → `Remembered`
     Remembered = 0x50,
     /// mono, request id → nothing

@@ -86,6 +86,9 @@ impl Machine<'_> {
             true => self.queue_used(&repository.id, digest, &mut manifest)?,
             false => self.settle(&repository.id, digest, &mut manifest)?,
         }
+        if self.has_purge_plans() && !cached {
+            self.track_awaited_index(&repository.id, digest, &mut manifest, created)?;
+        }
         self.put(&key(Table::Manifest, &[&repository.id, digest]), &manifest)?;
         replaced.iter().try_for_each(|left| self.set_aside(&repository.id, left, command))?;
         if repository.tag_write == 0 && self.has_removal_level() {
@@ -99,6 +102,28 @@ impl Machine<'_> {
             self.restore_signatures(&mut repository, digest)?;
         }
         Ok(Outcome::ManifestPut(wire::ManifestPut { digest: digest.clone(), created }))
+    }
+
+    /// A client pushes the platforms by digest, and then their index. In between, a purge must leave them, even if they belong to
+    /// the purged image, too. The caller writes the pushed manifest.
+    fn track_awaited_index(
+        &mut self,
+        id: &[u8],
+        digest: &[u8],
+        pushed: &mut wire::Manifest,
+        is_new: bool,
+    ) -> Result<(), TablesError> {
+        let completes_sparse_index = is_new && !scan(&*self.tables, Table::Parent, &[id, digest], 1)?.is_empty();
+        let awaits_index = pushed.tags == 0 && pushed.subject.is_none() && !completes_sparse_index;
+        let promise_end = self.cluster.mono.saturating_add(self.delays().promise_ms);
+        pushed.awaits_index_mono = if awaits_index { promise_end } else { 0 };
+
+        for child in &pushed.children {
+            if let Some(record) = self.manifest(id, child)?.filter(|record| record.awaits_index_mono > 0) {
+                self.put(&key(Table::Manifest, &[id, child]), &wire::Manifest { awaits_index_mono: 0, ..record })?;
+            }
+        }
+        Ok(())
     }
 
     /// Blobs and children of a manifest that the repository does not have; `None` if it has all of them.

@@ -39,6 +39,7 @@ pub(crate) mod pushes;
 pub mod records;
 mod recovery;
 mod removal;
+pub(crate) mod removed;
 mod replaced;
 pub(crate) mod replication;
 mod repositories;
@@ -57,6 +58,7 @@ pub mod tables;
 mod tags;
 mod token_keys;
 mod trash;
+pub(crate) mod trash_index;
 mod usage;
 pub mod usage_days;
 

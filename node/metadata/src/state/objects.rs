@@ -98,7 +98,9 @@ impl Machine<'_> {
             true => wire::CondemnedList { segments, digest, ..Default::default() },
             false => wire::CondemnedList { segments, next: 0, bytes, digest, admitted },
         };
-        self.put(&timed(Table::Condemned, self.cluster.mono, &blob.segment_list), &condemned)
+        let record = timed(Table::Condemned, self.cluster.mono, &blob.segment_list);
+        self.put(&record, &condemned)?;
+        self.add_to_index(&record).map(drop)
     }
 
     pub(super) fn start_delete(&mut self, command: &wire::StartDelete) -> Applied {
@@ -134,12 +136,21 @@ impl Machine<'_> {
         if !due || condemned.next == 0 && !condemned.admitted && !self.admit(at, condemned.bytes)? {
             return Ok(false);
         }
+        if condemned.next == 0 {
+            self.remember_copy(&condemned.digest, list)?;
+        }
         condemned.next = self.take_off(list, condemned.next, condemned.segments, left)?;
         match condemned.next < condemned.segments {
             true => self.put(&entry, &condemned)?,
-            false => self.delete(&entry)?,
+            false => self.drop_condemned(&entry)?,
         }
         Ok(true)
+    }
+
+    /// Deletes the record of a condemned list.
+    pub(super) fn drop_condemned(&mut self, record: &[u8]) -> Result<(), TablesError> {
+        self.remove_from_index(record)?;
+        self.delete(record)
     }
 
     /// Removes at most `left` segments from a list, starting with `next`, and marks their objects for deletion. Returns the

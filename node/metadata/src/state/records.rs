@@ -48,3 +48,15 @@ pub(crate) fn scan(
     let start = key(table, fields);
     tables.scan(&start, &prefix_end(&start), limit)
 }
+
+/// The rest of at most `limit` keys that start with the table and `fields`.
+pub(crate) fn key_suffixes(
+    tables: &(impl Tables + ?Sized),
+    table: Table,
+    fields: &[&[u8]],
+    limit: usize,
+) -> Result<Vec<Bytes>, TablesError> {
+    let prefix = key(table, fields).len();
+    let entries = scan(tables, table, fields, limit)?;
+    Ok(entries.into_iter().map(|(entry, _)| Bytes::from(entry).slice(prefix..)).collect())
+}

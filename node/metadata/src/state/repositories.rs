@@ -175,6 +175,7 @@ impl Machine<'_> {
         while !budget.spent() {
             let Some((entry, value)) = scan(&*self.tables, Table::Manifest, &[&id], 1)?.pop() else { break };
             let mut manifest: wire::Manifest = decode(&entry, value)?;
+            self.remember_manifest(&id, &entry[prefix..], &manifest, false)?;
             self.drop_manifest(repository, &entry[prefix..], &mut manifest)?;
             budget.spend(4 + 2 * manifest.blobs.len() + manifest.children.len());
         }
@@ -198,8 +199,8 @@ impl Machine<'_> {
         while !budget.spent() {
             let Some((entry, value)) = scan(&*self.tables, Table::Trash, &[id], 1)?.pop() else { break };
             let trashed: wire::Trashed = decode(&entry, value)?;
-            self.forget_manifest(id, &entry[prefix..], trashed.until_mono)?;
-            budget.spend(3);
+            let index_entries = self.forget_manifest(id, &entry[prefix..], trashed.until_mono)?;
+            budget.spend(3 + index_entries);
         }
         while !budget.spent() {
             let Some((entry, value)) = scan(&*self.tables, Table::TrashTag, &[id], 1)?.pop() else { break };

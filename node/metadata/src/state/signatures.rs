@@ -16,14 +16,18 @@ impl Machine<'_> {
         if self.cluster.feature_level < SIGNATURES_LEVEL || repository.draining {
             return Vec::new();
         }
+        self.tags_named_after(image)
+    }
+
+    /// The names that the tags of an image's attachments can have.
+    pub(super) fn tags_named_after(&self, image: &[u8]) -> Vec<Tag> {
         let Some(image) = Digest::from_bytes(image) else { return Vec::new() };
         let referrers = attachment::exact_referrers_tag(&image).filter(|_| self.has_removal_level());
         cosign::tags(&image).map(|(tag, _)| tag).chain(referrers).collect()
     }
 
     /// True if a manifest is an index that lists nothing but referrers of the image.
-    fn lists_referrers(&self, id: &[u8], digest: &[u8], image: &[u8]) -> Result<bool, TablesError> {
-        let index = self.manifest(id, digest)?.unwrap_or_default();
+    pub(super) fn lists_referrers(&self, id: &[u8], index: &wire::Manifest, image: &[u8]) -> Result<bool, TablesError> {
         for child in &index.children {
             if self.manifest(id, child)?.is_some_and(|child| child.subject.as_deref() != Some(image)) {
                 return Ok(false);
@@ -42,7 +46,11 @@ impl Machine<'_> {
             // Somebody may have named another image after this one.
             if let Some(tag) = self.tag(&repository.id, name.as_str())?
                 && (cosign::subject(name.as_str()).is_some()
-                    || self.lists_referrers(&repository.id, &tag.digest, image)?)
+                    || self.lists_referrers(
+                        &repository.id,
+                        &self.manifest(&repository.id, &tag.digest)?.unwrap_or_default(),
+                        image,
+                    )?)
             {
                 self.remove_tag(repository, name.as_str(), &tag, GoesWith::Subject)?;
                 self.lose(&repository.id, &tag.digest)?;

@@ -67,6 +67,7 @@ impl Machine<'_> {
     /// Removes a tag from its manifest. A manifest without tags stays, unless untagged manifests are collected.
     pub(super) fn untag(&mut self, repository: &[u8], digest: &[u8], tag: &[u8]) -> Result<(), TablesError> {
         self.delete(&key(Table::TagOf, &[repository, digest, tag]))?;
+        self.remember_signature_tag(repository, tag, digest)?;
         let record = key(Table::Manifest, &[repository, digest]);
         let manifest: Option<wire::Manifest> = self.get(&record)?;
         let mut manifest = manifest.ok_or_else(|| damaged("manifest of a tag", &record))?;
@@ -95,6 +96,7 @@ impl Machine<'_> {
             self.trash_tag(&repository.id, &entry[prefix..], &tag, GoesWith::Manifest)?;
             self.drop_tag(&repository.id, &entry[prefix..])?;
             self.delete(&entry)?;
+            self.remember_signature_tag(&repository.id, &entry[prefix..], digest)?;
             repository.tags = repository.tags.saturating_sub(1);
             manifest.tags = manifest.tags.saturating_sub(1);
             removed.push(String::from_utf8_lossy(&entry[prefix..]).into_owned());

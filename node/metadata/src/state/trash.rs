@@ -11,6 +11,7 @@ use super::records::{damaged, scan};
 use super::retention::run_entry;
 use super::tables::TablesError;
 use super::tags::TAG_UNKNOWN;
+use super::trash_index::ENTRIES_PER_COMMAND;
 use crate::Outcome;
 use bytes::Bytes;
 use flotilla_proto::metadata::{REPORTS_LEVEL, TAGS_DELETED_MAX, WORK_MAX};
@@ -49,6 +50,7 @@ impl Machine<'_> {
         }
         self.put(&key(Table::Trash, &[id, digest]), &trashed)?;
         self.locate(Table::Trash, id, digest)?;
+        self.add_to_index(&key(Table::Trash, &[id, digest]))?;
         self.mark(&queued(Table::TrashDue, until_mono, id, digest))
     }
 
@@ -76,6 +78,7 @@ impl Machine<'_> {
         let trashed =
             wire::TrashedTag { digest, version, until_mono, at_wall, with_manifest, by, with_subject, former, run };
         self.put(&record, &trashed)?;
+        self.add_to_index(&record)?;
         if run > 0 {
             self.mark(&run_entry(run, until_mono, id, name))?;
         }
@@ -238,10 +241,15 @@ impl Machine<'_> {
             return Ok(Outcome::Done(wire::Done { count: 0 }));
         }
         let limit = usize::try_from(command.limit).unwrap_or(WORK_MAX).min(WORK_MAX);
-        let manifests = self.due(Table::TrashDue, self.cluster.mono, limit)?;
-        for entry in &manifests {
+        let mut manifests: usize = 0;
+        let mut index_entries: usize = 0;
+        for entry in &self.due(Table::TrashDue, self.cluster.mono, limit)? {
             let (until, id, digest) = split_queued(entry).ok_or_else(|| damaged("due deleted manifest", entry))?;
-            self.forget_manifest(id, digest, until)?;
+            index_entries += self.forget_manifest(id, digest, until)?;
+            manifests += 1;
+            if index_entries >= ENTRIES_PER_COMMAND {
+                break;
+            }
         }
         let tags = self.due(Table::TrashTagDue, self.cluster.mono, limit)?;
         for entry in &tags {
@@ -250,7 +258,7 @@ impl Machine<'_> {
             self.forget_tag(id, name, &trashed.ok_or_else(|| damaged("deleted tag", entry))?)?;
             self.prune_history(id, name)?;
         }
-        Ok(Outcome::Done(wire::Done { count: (manifests.len() + tags.len()) as u64 }))
+        Ok(Outcome::Done(wire::Done { count: (manifests + tags.len()) as u64 }))
     }
 
     fn has_all(&self, id: &[u8], manifests: &[Bytes]) -> Result<bool, TablesError> {
@@ -262,21 +270,38 @@ impl Machine<'_> {
         Ok(true)
     }
 
-    /// Removes a manifest from the trash.
-    pub(super) fn forget_manifest(&mut self, id: &[u8], digest: &[u8], until: u64) -> Result<(), TablesError> {
-        if let Some(trashed) = self.get::<wire::Trashed>(&key(Table::Trash, &[id, digest]))?.filter(|it| it.run > 0) {
+    /// Removes a manifest from the trash. Returns the number of its index entries.
+    pub(super) fn forget_manifest(&mut self, id: &[u8], digest: &[u8], until: u64) -> Result<usize, TablesError> {
+        if self.manifest(id, digest)?.is_none()
+            && let Some(manifest) = self.deleted_manifest(id, digest)?.and_then(|trashed| trashed.manifest)
+        {
+            self.remember_manifest(id, digest, &manifest, false)?;
+        }
+        self.take_out_of_trash(id, digest, until)
+    }
+
+    /// The same without a `Removed` record.
+    pub(super) fn take_out_of_trash(&mut self, id: &[u8], digest: &[u8], until: u64) -> Result<usize, TablesError> {
+        if let Some(trashed) = self.deleted_manifest(id, digest)?.filter(|it| it.run > 0) {
             self.delete(&run_entry(trashed.run, until, id, digest))?;
         }
+        let index_entries = self.remove_from_index(&key(Table::Trash, &[id, digest]))?;
         self.delete_located(&key(Table::Trash, &[id, digest]))?;
         self.delete(&key(Table::TrashBody, &[id, digest]))?;
         if self.cluster.feature_level >= REPORTS_LEVEL {
             self.drop_scan(id, digest)?;
         }
-        self.delete(&queued(Table::TrashDue, until, id, digest))
+        self.delete(&queued(Table::TrashDue, until, id, digest))?;
+        Ok(index_entries)
+    }
+
+    pub(super) fn deleted_manifest(&self, id: &[u8], digest: &[u8]) -> Result<Option<wire::Trashed>, TablesError> {
+        self.get(&key(Table::Trash, &[id, digest]))
     }
 
     /// Removes a tag from the trash.
     pub(super) fn forget_tag(&mut self, id: &[u8], tag: &[u8], trashed: &wire::TrashedTag) -> Result<(), TablesError> {
+        self.remove_from_index(&key(Table::TrashTag, &[id, tag]))?;
         self.delete(&key(Table::TrashTag, &[id, tag]))?;
         self.delete(&key(Table::TrashTagOf, &[id, &trashed.digest, tag]))?;
         if trashed.run > 0 {

@@ -13,7 +13,7 @@ mod transport;
 pub(super) use gcs::client as gcs_client;
 
 use super::{
-    BlobStore, ByteStream, Deleted, Error, Key, MARKER, ObjectWriter, OldFile, Operation, Page, Upload,
+    BlobStore, ByteStream, Deleted, Error, Key, MARKER, ObjectWriter, OldFile, OldVersions, Operation, Page, Upload,
     bucket::{self, Base, Bucket as _},
 };
 use async_trait::async_trait;
@@ -70,6 +70,11 @@ fn variable(name: &str) -> Option<String> {
 impl BlobStore for Cloud {
     fn object_bytes_max(&self) -> u64 {
         bucket::OBJECT_BYTES_MAX
+    }
+
+    /// Versioning and soft deletion are settings of the account or the bucket, which the object API does not show.
+    async fn old_versions(&self) -> Option<OldVersions> {
+        Some(OldVersions { prefix: self.0.base.prefix.clone(), is_certain: false, expiry_days: None })
     }
 
     async fn writer(&self, key: Key) -> Result<Box<dyn ObjectWriter>, Error> {

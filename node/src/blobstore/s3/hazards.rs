@@ -1,7 +1,7 @@
 //! Checks of the lifecycle rules and the versioning of a bucket.
 
 use super::{Shared, error::map};
-use crate::blobstore::{Error, Operation, bucket::SHORT};
+use crate::blobstore::{Error, OldVersions, Operation, bucket::SHORT};
 use aws_sdk_s3::{
     error::ProvideErrorMetadata as _,
     types::{BucketVersioningStatus, ExpirationStatus, LifecycleRule, Transition, TransitionStorageClass},
@@ -11,7 +11,10 @@ impl Shared {
     /// Warnings about rules that make our objects unreadable, and about versions that stay for ever.
     pub(super) async fn hazards(&self) -> Result<Vec<String>, Error> {
         // Many stores support only one of these requests.
-        match (self.rules().await, self.has_versions().await) {
+        match (
+            self.rules().await,
+            self.versioning().await.map(|status| status == Some(BucketVersioningStatus::Enabled)),
+        ) {
             (Err(error), Err(_) | Ok(false)) => Err(error),
             (rules, has_versions) => Ok(warnings(
                 &rules.unwrap_or_default(),
@@ -28,11 +31,27 @@ impl Shared {
         Ok(warnings(&self.rules().await?, has_versions, &self.config.bucket, &self.base.prefix))
     }
 
-    async fn has_versions(&self) -> Result<bool, Error> {
+    pub(super) async fn old_versions(&self) -> Option<OldVersions> {
+        // While versioning is suspended, objects from before still leave a version.
+        let is_certain = match self.versioning().await {
+            Ok(None) => return None,
+            status => status.is_ok(),
+        };
+        let expiry_days = version_expiry_days(&self.rules().await.unwrap_or_default(), &self.base.prefix);
+        Some(OldVersions { prefix: self.base.prefix.clone(), is_certain, expiry_days })
+    }
+
+    /// `None` if versioning was never enabled.
+    async fn versioning(&self) -> Result<Option<BucketVersioningStatus>, Error> {
         let bucket = &self.config.bucket;
-        let request = self.client.get_bucket_versioning().bucket(bucket).send();
-        let answer = async { request.await.map_err(|error| map(error, "GetBucketVersioning of", bucket)) };
-        Ok(self.base.send(Operation::Read, SHORT, answer).await?.status() == Some(&BucketVersioningStatus::Enabled))
+        let answer = async {
+            match self.client.get_bucket_versioning().bucket(bucket).send().await {
+                Ok(answer) => Ok(answer.status),
+                Err(error) if error.code() == Some("NotImplemented") => Ok(None),
+                Err(error) => Err(map(error, "GetBucketVersioning of", bucket)),
+            }
+        };
+        self.base.send(Operation::Read, SHORT, answer).await
     }
 
     async fn rules(&self) -> Result<Vec<LifecycleRule>, Error> {
@@ -86,6 +105,17 @@ fn warnings(rules: &[LifecycleRule], has_versions: bool, bucket: &str, root: &st
     warnings
 }
 
+/// The number of days after which the old versions of all objects under `root` are removed.
+fn version_expiry_days(rules: &[LifecycleRule], root: &str) -> Option<u32> {
+    let covers_all = |rule: &&LifecycleRule| {
+        *rule.status() == ExpirationStatus::Enabled && !needs_tag(rule) && root.starts_with(prefix(rule))
+    };
+    // A key has a single version, so a rule that keeps the newest ones removes none.
+    let expirations = rules.iter().filter(covers_all).filter_map(LifecycleRule::noncurrent_version_expiration);
+    let removing = expirations.filter(|expiration| expiration.newer_noncurrent_versions().unwrap_or(0) == 0);
+    removing.filter_map(|expiration| expiration.noncurrent_days()?.try_into().ok()).min()
+}
+
 /// True if the rule only concerns objects with a tag. We set none.
 fn needs_tag(rule: &LifecycleRule) -> bool {
     rule.filter().is_some_and(|filter| filter.tag().is_some() || filter.and().is_some_and(|all| !all.tags().is_empty()))
@@ -136,6 +166,22 @@ mod tests {
             let moving = rule("").transitions(Transition::builder().days(30).storage_class(class.into()).build());
             assert_eq!(told(moving, false).contains("rule mine of bucket b moves"), is_hazard, "{class}");
         }
+    }
+
+    #[test]
+    fn old_versions_expire_by_the_shortest_rule_that_covers_all_our_objects() {
+        let expiring = |prefix, days, kept| {
+            let old = NoncurrentVersionExpiration::builder().noncurrent_days(days).set_newer_noncurrent_versions(kept);
+            rule(prefix).noncurrent_version_expiration(old.build()).build().unwrap()
+        };
+        let rules = [
+            expiring("root/backup/", 1, None),
+            expiring("", 2, Some(1)),
+            expiring("", 9, None),
+            expiring("ro", 7, None),
+        ];
+        assert_eq!(version_expiry_days(&rules, "root/"), Some(7));
+        assert_eq!(version_expiry_days(&rules[..2], "root/"), None);
     }
 
     #[test]

@@ -17,8 +17,8 @@ mod transport;
 mod uploads;
 
 use super::{
-    BlobStore, Budget, ByteStream, Deleted, Error, Key, MARKER, Metrics, ObjectWriter, OldFile, Operation, Page,
-    Upload,
+    BlobStore, Budget, ByteStream, Deleted, Error, Key, MARKER, Metrics, ObjectWriter, OldFile, OldVersions, Operation,
+    Page, Upload,
     bucket::{self, Base, Bucket as _, SHORT},
 };
 use crate::{config, lifecycle::Lifecycle};
@@ -201,6 +201,10 @@ impl BlobStore for S3 {
 
     async fn hazards(&self) -> Result<Vec<String>, Error> {
         self.0.hazards().await
+    }
+
+    async fn old_versions(&self) -> Option<OldVersions> {
+        self.0.old_versions().await
     }
 
     async fn harmful_rules(&self) -> Result<Vec<String>, Error> {

@@ -66,10 +66,10 @@ fn describe(grant: &Grant<Pull>, digest: Digest, source: &Source, is_cached: boo
     let repository = grant.repository().clone();
     let size = source.size();
     let id = match source {
-        Source::Upstream(arriving) => Sharing::OneDownload(arriving.attempt().as_bytes()).id(&repository, digest, size),
+        Source::Upstream(arriving) => Sharing::OneDownload(arriving.attempt().as_bytes()).id(digest, size),
         // The nodes keep using the blocks of the attempt that has stored the blob, and of no other.
-        Source::Store(_, blob) if is_cached => Sharing::OneDownload(&blob.segment_list).id(&repository, digest, size),
-        Source::Store(..) | Source::Remote(_) => Sharing::AllRepositories.id(&repository, digest, size),
+        Source::Store(_, blob) if is_cached => Sharing::OneDownload(&blob.segment_list).id(digest, size),
+        Source::Store(..) | Source::Remote(_) => Sharing::AllRepositories.id(digest, size),
     };
 
     let is_arriving = matches!(source, Source::Upstream(_));

@@ -1,7 +1,11 @@
-//! Asks all members about their pushes in progress (`registry::pushes`), and answers these questions. They are requests to the
-//! cluster port: `GET /pushes` for the activity of a node, and `GET /pushes/REPOSITORY` for its claims.
+//! Asks all members about their pushes in progress (`registry::pushes`) and their blob caches, and answers these questions. They are
+//! requests to the cluster port:
+//!
+//! - `GET /pushes` for the activity of a node, and `GET /pushes/REPOSITORY` for its claims.
+//! - `GET /caches/NUMBER` for the caches that have not reached this record of removed blobs.
 
 use crate::{
+    blobcache::Hot,
     clock,
     metadata::View,
     raft::{Content, Handler, RaftStore},
@@ -9,13 +13,14 @@ use crate::{
         Registry,
         pushes::{LayerId, PushActivity, layer_id},
     },
+    stateless::FleetReports,
 };
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
 use http::{Response, StatusCode};
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::ready,
@@ -25,6 +30,7 @@ use std::{
 use tokio::time::timeout;
 
 const PATH: &str = "/pushes";
+const CACHES_PATH: &str = "/caches/";
 /// A push counts as abandoned if its repository has had no request for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// Longest wait for the answer of a member.
@@ -47,13 +53,18 @@ impl Limits {
     }
 }
 
-/// Adds the answers about pushes to `other`, the handler for all other requests between members.
-pub(crate) fn with_push_reports(registry: Registry, other: Option<Handler>) -> Handler {
+/// Adds the answers to `other`, the handler for all other requests between members.
+pub(crate) fn with_purge_answers(registry: Registry, fleet: Arc<FleetReports>, other: Option<Handler>) -> Handler {
     Arc::new(move |request| {
-        let json = match (request.uri().path().strip_prefix(PATH), &other) {
-            (Some(rest), _) => answer(&registry, rest.strip_prefix('/')).ok(),
-            (None, Some(other)) => return other(request),
-            (None, None) => None,
+        let path = request.uri().path();
+        let json = if let Some(rest) = path.strip_prefix(PATH) {
+            answer(&registry, rest.strip_prefix('/')).ok()
+        } else if let Some(removal) = path.strip_prefix(CACHES_PATH).and_then(|number| number.parse().ok()) {
+            serde_json::to_vec(&LaggingCaches::of(&registry, &fleet, removal)).ok()
+        } else if let Some(other) = &other {
+            return other(request);
+        } else {
+            None
         };
 
         let status = if json.is_some() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
@@ -69,6 +80,55 @@ fn answer(registry: &Registry, repository: Option<&str>) -> Result<Vec<u8>> {
         Some(name) => serde_json::to_vec(&registry.pushes().claims(name, limits.promise))?,
         None => serde_json::to_vec(&registry.pushes().activity(limits.idle))?,
     })
+}
+
+/// The caches at one member that may still have a removed blob.
+#[derive(Serialize, Deserialize)]
+struct LaggingCaches {
+    is_own_behind: bool,
+    stateless_nodes: Vec<String>,
+}
+
+impl LaggingCaches {
+    fn of(registry: &Registry, fleet: &FleetReports, removal: u64) -> Self {
+        let is_behind = |cache: &Arc<Hot>| cache.removal_cursor().is_none_or(|cursor| cursor.number < removal);
+        Self { is_own_behind: registry.blob_cache().is_some_and(is_behind), stateless_nodes: fleet.behind(removal) }
+    }
+}
+
+/// The nodes whose caches have not reached a record of removed blobs.
+#[derive(Default)]
+pub(super) struct CacheSurvey {
+    /// They will in a moment.
+    pub(super) running: BTreeSet<String>,
+    /// Members that cannot be asked.
+    pub(super) silent: BTreeSet<String>,
+}
+
+impl CacheSurvey {
+    pub(super) async fn take(raft: &RaftStore, registry: &Registry, fleet: &FleetReports, removal: u64) -> Self {
+        let status = raft.status();
+        let path = &format!("{CACHES_PATH}{removal}");
+        let answers = status.nodes.iter().map(|node| async move {
+            match Some(node.id) == status.node_id {
+                true => Some(LaggingCaches::of(registry, fleet, removal)),
+                false => ask(raft, node.id, path).await.ok().flatten(),
+            }
+        });
+
+        let mut survey = Self::default();
+        for (node, answer) in status.nodes.iter().zip(futures_util::future::join_all(answers).await) {
+            let name = format!("the member {}", node.name);
+            match answer {
+                Some(LaggingCaches { is_own_behind, stateless_nodes }) => {
+                    survey.running.extend(is_own_behind.then_some(name).into_iter().chain(stateless_nodes));
+                }
+                // All members have the same kind of store, and a directory needs no cache.
+                None => survey.silent.extend(registry.blob_cache().map(|_| name)),
+            }
+        }
+        survey
+    }
 }
 
 /// The pushes in progress at all members. It is only valid for links that were hidden before it was collected.
@@ -160,5 +220,5 @@ async fn ask<T: DeserializeOwned>(raft: &RaftStore, node: u64, path: &str) -> Re
         Ok(Some(serde_json::from_slice(&json)?))
     };
     let answer = timeout(ANSWER_WAIT, exchange).await.map_err(anyhow::Error::from).and_then(|answer| answer);
-    answer.with_context(|| format!("cannot ask node {node} about its pushes"))
+    answer.with_context(|| format!("cannot ask node {node} for {path}"))
 }

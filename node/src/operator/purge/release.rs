@@ -5,7 +5,7 @@ use super::members::ClusterPushes;
 use crate::{
     clock::millis,
     gc::collects,
-    metadata::{MetadataStore, View},
+    metadata::{MetadataStore, View, query::StoredCopies},
     raft::RaftStore,
     registry::Registry,
     workers::{Report, Worker, pace::backlog_cleared},
@@ -15,21 +15,25 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_proto::{
     metadata::{HOUR_MS, START_DELETE_MAX, WORK_MAX},
-    oci::Digest,
     wire::metadata as wire,
 };
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 /// Number of links in one command. The rest of its room is for the older copies of their blobs.
 const LINKS_PER_COMMAND: usize = WORK_MAX / 4;
-/// Number of condemned lists that one scan of their queue returns.
-const LISTS_PER_SCAN: usize = 100_000;
-/// The archive and the second store delete somewhat late, so `Purged` records stay this many times as long as their delays.
+/// The archive and the second store delete somewhat late, so records stay this many times as long as their delays.
 const RECORDS_FACTOR: u64 = 2;
 /// The archive has a snapshot a day, and always reaches back to the one before its window.
 const KEPT_MIN_MS: u64 = 24 * HOUR_MS;
+/// Limits of the time for which `Removed` records stay. A node that is offline for longer may have to empty its blob cache.
+const REMOVED_KEPT_MIN_MS: u64 = 8 * 24 * HOUR_MS;
+const REMOVED_KEPT_MAX_MS: u64 = 365 * 24 * HOUR_MS;
 
 #[derive(Clone)]
 pub(crate) struct LayerRelease {
@@ -81,12 +85,12 @@ impl LayerRelease {
     /// Also frees the older copies of the blobs, which a later upload or a merge has replaced.
     async fn free(&self, links: Vec<wire::HiddenLink>) -> Result<u64> {
         let digests: BTreeSet<Bytes> = links.iter().map(|link| link.digest.clone()).collect();
-        let lists = self.condemned_lists(move |_, digest| digests.contains(digest)).await?;
+        let lists = self.condemned_lists_of(digests).await?;
 
         // As far as they fit, they go with their links, so that a failure cannot come in between.
         let first = lists.iter().take(WORK_MAX - links.len()).cloned().collect();
         backlog_cleared(self.metadata()).await;
-        let command = wire::FreePurged { links, lists: first, forget_before_mono: 0 };
+        let command = wire::FreePurged { links, lists: first, ..wire::FreePurged::default() };
         let freed = self.metadata().change(command).await?;
 
         // The first command may have had no room for all, or stopped early.
@@ -96,42 +100,41 @@ impl LayerRelease {
         Ok(freed.links)
     }
 
-    /// Frees the blobs that collection has removed already, and whose objects wait for `gc.deletedelay`.
-    pub(super) async fn free_removed_blobs(&self) -> Result<()> {
-        let is_removed = |view: &View, digest: &[u8]| {
-            Digest::from_bytes(digest).is_some_and(|digest| matches!(view.blob_anywhere(&digest), Ok(None)))
-        };
-        while self.free_lists(&self.condemned_lists(is_removed).await?).await? > 0 {}
+    /// Frees those of a plan's blobs that collection has removed already. Their objects wait for `gc.deletedelay`, or are gone from
+    /// the first store.
+    pub(super) async fn free_removed_blobs(&self, blobs: &BTreeMap<Bytes, StoredCopies>) -> Result<()> {
+        self.free_lists(&self.condemned_lists_of(blobs.keys().cloned().collect()).await?).await?;
+
+        // These have no list whose objects could get a record. Only feature level 8 knows such blobs.
+        let is_gone = |copies: &StoredCopies| copies.bytes == 0 && !copies.keys.is_empty();
+        let gone = Vec::from_iter(blobs.iter().filter(|(_, copies)| is_gone(copies)).map(|(digest, _)| digest.clone()));
+        for blobs in gone.chunks(WORK_MAX) {
+            self.metadata().change(wire::FreePurged { blobs: blobs.to_vec(), ..wire::FreePurged::default() }).await?;
+        }
         Ok(())
     }
 
-    /// Returns the number of lists that it has freed.
-    async fn free_lists(&self, lists: &[wire::CondemnedId]) -> Result<u64> {
-        let mut total = 0;
+    async fn free_lists(&self, lists: &[wire::CondemnedId]) -> Result<()> {
         for chunk in lists.chunks(WORK_MAX) {
             let command = wire::FreePurged { lists: chunk.to_vec(), ..wire::FreePurged::default() };
             loop {
                 backlog_cleared(self.metadata()).await;
-                match self.metadata().change(command.clone()).await?.blobs {
-                    0 => break,
-                    freed => total += freed,
+                if self.metadata().change(command.clone()).await?.blobs == 0 {
+                    break;
                 }
             }
         }
-        Ok(total)
+        Ok(())
     }
 
-    async fn condemned_lists(
-        &self,
-        is_wanted: impl Fn(&View, &[u8]) -> bool + Send + 'static,
-    ) -> Result<Vec<wire::CondemnedId>> {
+    async fn condemned_lists_of(&self, digests: BTreeSet<Bytes>) -> Result<Vec<wire::CondemnedId>> {
         let view = self.metadata().view()?;
-        let scan = move || view.condemned_lists(&|digest| is_wanted(&view, digest), LISTS_PER_SCAN);
-        Ok(spawn_blocking(scan).await??.into_iter().map(|(id, _)| id).collect())
+        let lists = spawn_blocking(move || view.condemned_lists_of(&digests)).await??;
+        Ok(lists.into_iter().map(|(id, _)| id).collect())
     }
 
     /// Does one step of the worker that queues objects for deletion, which saves its interval.
-    async fn start_deletes(&self) -> Result<()> {
+    pub(super) async fn start_deletes(&self) -> Result<()> {
         if self.metadata().view()?.garbage_waits()? {
             self.metadata().change(wire::StartDelete { limit: START_DELETE_MAX }).await?;
         }
@@ -149,12 +152,26 @@ pub(crate) struct ReleaseWorker {
 impl ReleaseWorker {
     pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
 
-    /// The replicated time before which `Purged` records can be removed, if there are any that old.
-    fn records_expired_before(&self, view: &View) -> Result<Option<u64>> {
-        let Some(second_store_delay) = self.second_store_delay else { return Ok(None) };
-        let kept_ms = view.gc()?.0.delete_ms.max(millis(second_store_delay)).max(KEPT_MIN_MS);
-        let cutoff = view.mono()?.saturating_sub(kept_ms.saturating_mul(RECORDS_FACTOR));
-        Ok(view.oldest_purge()?.filter(|oldest| *oldest < cutoff).map(|_| cutoff))
+    /// The command that removes old records, if there are any.
+    fn expiry(&self, view: &View) -> Result<Option<wire::FreePurged>> {
+        let second_store_ms = self.second_store_delay.map_or(u64::MAX, millis);
+        let kept_ms = view.gc()?.0.delete_ms.max(second_store_ms).max(KEPT_MIN_MS).saturating_mul(RECORDS_FACTOR);
+        let mono = view.mono()?;
+
+        // They wait an hour longer, so that one log entry removes many.
+        let cutoff = |oldest: Option<u64>, kept_ms: u64| {
+            let cutoff = mono.saturating_sub(kept_ms);
+            if oldest.is_some_and(|oldest| oldest + HOUR_MS < cutoff) { cutoff } else { 0 }
+        };
+        let command = wire::FreePurged {
+            forget_before_mono: cutoff(view.oldest_purge()?, kept_ms),
+            forget_removed_before_mono: cutoff(
+                view.oldest_removal()?,
+                kept_ms.clamp(REMOVED_KEPT_MIN_MS, REMOVED_KEPT_MAX_MS),
+            ),
+            ..wire::FreePurged::default()
+        };
+        Ok(Some(command).filter(|command| *command != wire::FreePurged::default()))
     }
 }
 
@@ -169,15 +186,17 @@ impl Worker for ReleaseWorker {
             return Ok(Report::default());
         }
         let has_hidden_links = !view.hidden_links(None, 1)?.is_empty();
-        let expired_before = self.records_expired_before(&view)?;
+        let expiry = self.expiry(&view)?;
         drop(view);
 
         let mut report = Report::default();
         if has_hidden_links {
             report.done = stop.run_until_cancelled(self.release.free_hidden_links()).await.unwrap_or(Ok(0))?;
         }
-        if let Some(forget_before_mono) = expired_before {
-            metadata.change(wire::FreePurged { forget_before_mono, ..wire::FreePurged::default() }).await?;
+        if let Some(command) = expiry {
+            backlog_cleared(metadata).await;
+            metadata.change(command).await?;
+            report.more = true;
         }
         Ok(report)
     }

@@ -27,7 +27,7 @@ use crate::{
     },
 };
 use async_trait::async_trait;
-use flotilla_proto::admin::Remedy;
+use flotilla_proto::{admin::Remedy, metadata::PURGE_PLANS_LEVEL};
 use flotilla_proto::{
     metadata::supported_level,
     wire::{
@@ -236,6 +236,17 @@ impl Restored {
             commands.into_iter().try_for_each(|command| match apply_offline(tables, index, command)? {
                 0 => Err(TablesError("a change of access had no effect".into())),
                 _ => Ok(()),
+            })
+        })
+    }
+
+    /// Records that the stores may have objects of a later history, which no purge of this state can find.
+    pub(crate) fn note_abandoned_history(&self) -> Result<(), Error> {
+        self.change_tables(|tables| {
+            change_cluster(tables, |cluster| {
+                if cluster.feature_level >= PURGE_PLANS_LEVEL {
+                    cluster.removed_since_mono = cluster.mono.max(1);
+                }
             })
         })
     }

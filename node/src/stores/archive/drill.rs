@@ -59,13 +59,8 @@ pub(crate) async fn drill(
     Ok(Drill { reached, sha256, notes, took, found, lost, view, _dir: dir })
 }
 
-/// Reads something of the state at the end of `source`, which is restored in a temporary directory for this.
-pub async fn peek<T>(source: &Source, read: impl FnOnce(&View) -> Result<T, Error>) -> anyhow::Result<T> {
-    let dir = Temporary::new()?;
-    Ok(read(&source.load(&dir.0).await?.state.view()?)?)
-}
-
-/// The same for the last readable moment of the source's archive. Also returns that moment if damage hides later ones.
+/// Reads something of the state at the last readable moment of the source's archive, which is restored in a temporary directory for
+/// this. Also returns that moment if damage hides later ones.
 pub(crate) async fn peek_at_end<T>(
     source: Source,
     read: impl FnOnce(&View) -> Result<T, Error>,

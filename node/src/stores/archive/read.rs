@@ -185,6 +185,13 @@ impl Archive {
         Ok(Some(log.end(snapshot)))
     }
 
+    /// True if it has this entry, or a later one.
+    pub(crate) async fn reaches(&self, index: u64) -> Result<bool, Error> {
+        let mut is_reached = self.snapshots.last().is_some_and(|snapshot| snapshot.name.index >= index);
+        self.each_log(index.saturating_sub(1), |name, _| is_reached |= name.last >= index).await?;
+        Ok(is_reached)
+    }
+
     /// The last archived entry, even if it cannot be restored. Parts of its id that cannot be read are 0. `None` if there is none.
     pub async fn end(&self) -> Result<Option<wire::LogId>, Error> {
         let snapshot =

@@ -1,7 +1,7 @@
 //! The primary store as a [`BlobStore`]. Each request goes to the store that has this role when the request begins.
 
 use super::{Pair, Stores};
-use crate::blobstore::{BlobStore, ByteStream, Deleted, Error, Key, ObjectWriter, OldFile, Page, Upload};
+use crate::blobstore::{BlobStore, ByteStream, Deleted, Error, Key, ObjectWriter, OldFile, OldVersions, Page, Upload};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -89,6 +89,10 @@ impl BlobStore for Primary {
 
     async fn hazards(&self) -> Result<Vec<String>, Error> {
         self.stores.current().hazards().await
+    }
+
+    async fn old_versions(&self) -> Option<OldVersions> {
+        self.stores.current().old_versions().await
     }
 
     async fn harmful_rules(&self) -> Result<Vec<String>, Error> {

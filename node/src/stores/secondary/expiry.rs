@@ -32,6 +32,11 @@ use tokio::time::sleep;
 /// Number of times that an object is written down before it is deleted. More often would delete it more punctually.
 const NOTES_PER_DELAY: u32 = 8;
 
+/// The longest time for which a deleted object stays, if `backup.deletedelay` is `delay`.
+pub(super) fn longest_stay(delay: Duration) -> Duration {
+    delay.saturating_add(delay / NOTES_PER_DELAY)
+}
+
 /// Writes down those of the `keys` that no later state can record.
 pub(super) async fn note_unneeded(
     second: &dyn BlobStore,

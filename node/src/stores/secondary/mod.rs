@@ -3,7 +3,7 @@
 //! The leader `claim`s the store, and runs a `session` on it: the `copier` brings the objects of new log entries, and
 //! an archiver follows it. `upkeep` compares all objects, and `expiry` deletes late. `repair` and `losses` work in the
 //! other direction, and `conflict` handles a store with another history. `commands` and `verify` have the
-//! requests of operators, and `status` and `drills` what they see. Read `session` next.
+//! requests of operators, `purge` and `scheduled_purges` delete purged layers, and `status` and `drills` what they see. Read `session` next.
 //!
 //! A switch is one write of a marker (`roles::rules`). The new generation then goes through the log, which makes all
 //! nodes read the markers. Uploads that began earlier may still write to the old store. Pulls find such objects there,
@@ -31,6 +31,7 @@ mod losses;
 mod metrics;
 mod purge;
 mod repair;
+mod scheduled_purges;
 mod session;
 mod status;
 #[cfg(test)]
@@ -40,7 +41,9 @@ mod verify;
 
 pub(crate) use claim::ensure_unused;
 pub(crate) use losses::FindLosses;
+pub(crate) use purge::is_live_in_first_store;
 pub(crate) use repair::RepairObjects;
+pub(crate) use scheduled_purges::ScheduledPurges;
 
 use crate::{
     config::{self, Config},

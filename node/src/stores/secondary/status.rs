@@ -45,6 +45,11 @@ impl SecondaryStore {
 
         let weak = Arc::downgrade(self);
         self.raft.problems().register(kinds::CONFLICT, move || weak.upgrade()?.conflict_problem());
+
+        let weak = Arc::downgrade(self);
+        self.raft.problems().register(kinds::SCHEDULED_PURGE, move || {
+            weak.upgrade().map(|it| it.scheduled_purge_problems()).unwrap_or_default()
+        });
     }
 
     /// Describes the search for lost objects that this node runs in the primary.

@@ -6,6 +6,7 @@
 
 mod generate;
 mod model;
+mod purges;
 
 use super::*;
 use flotilla_proto::oci::attachment::named_after;

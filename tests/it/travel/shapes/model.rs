@@ -109,6 +109,13 @@ impl Repository {
         &self.tagged() | &self.reached_from(detached.collect())
     }
 
+    /// All tags, manifests and blobs that were pushed, even if no tag reaches them.
+    pub fn all_content(&self) -> BTreeSet<Fact> {
+        let tags = self.tags.iter().map(|(tag, target)| Fact::Tag(tag.clone(), *target));
+        let manifests = self.manifests.keys().copied().map(Fact::Manifest);
+        tags.chain(manifests).chain(self.blobs.iter().copied().map(Fact::Blob)).collect()
+    }
+
     /// The tags, and all that they reach.
     pub fn tagged(&self) -> BTreeSet<Fact> {
         let mut facts = self.reached_from(self.tags.values().copied().collect());

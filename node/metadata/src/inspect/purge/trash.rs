@@ -1,7 +1,7 @@
 //! Plans the emptying of the trash, one repository at a time: first its deleted manifests and tags, then the parts that these held,
 //! and then the links. Each step reads the result of the one before from the overlay.
 
-use super::{PurgePlan, RemovedLinks};
+use super::PurgePlan;
 use crate::{
     Command, Error, View,
     overlay::Overlay,
@@ -18,13 +18,16 @@ use flotilla_proto::{
     metadata::{WORK_MAX, batch_of, operation},
     wire::metadata as wire,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use wire::manifest::Waits;
 
 /// Number of items after which a plan takes no further repository. This limits its memory.
 const ITEMS_MAX: usize = 200_000;
-/// Number of parts in one command. Each changes the links of all its layers.
-const PARTS_PER_COMMAND: usize = 100;
+/// Number of manifests in one command. Each changes records for all its layers.
+const MANIFESTS_PER_COMMAND: usize = 100;
+
+/// For each blob, the number of its links that the purge removes.
+type RemovedLinks = BTreeMap<Bytes, u64>;
 
 struct Planner<'a> {
     view: &'a View,
@@ -56,16 +59,34 @@ impl View {
         }
 
         let Planner { mut plan, links, .. } = planner;
-        plan.blobs = self.freed_blobs(&links)?;
+        plan.blobs = self.stored_copies(&self.freed_blobs(&links)?)?;
         plan.report.deleted_until = Some(Time(until_wall));
-        plan.report.bytes = plan.blobs.values().sum::<u64>() + self.bytes_of_removed_blobs()?;
+        plan.report.bytes = plan.blobs.values().map(|copies| copies.bytes).sum();
         Ok(plan)
     }
 
-    /// The size of the blobs that collection has removed already, and whose objects wait for `gc.deletedelay`.
-    fn bytes_of_removed_blobs(&self) -> Result<u64, Error> {
-        let lists = self.condemned_lists(&|digest| matches!(self.stored_blob(digest), Ok(None)), usize::MAX)?;
-        lists.iter().map(|(id, _)| self.bytes_of_list(&id.segment_list)).sum()
+    fn count_hidden_links(&self) -> Result<RemovedLinks, Error> {
+        let mut counts = RemovedLinks::new();
+        let mut page = self.hidden_links(None, WORK_MAX)?;
+        while !page.is_empty() {
+            for link in &page {
+                *counts.entry(link.digest.clone()).or_default() += 1;
+            }
+            page = self.hidden_links(page.last(), WORK_MAX)?;
+        }
+        Ok(counts)
+    }
+
+    /// The blobs that lose all their links, and those that collection has removed and whose objects wait for `gc.deletedelay`.
+    fn freed_blobs(&self, links: &RemovedLinks) -> Result<BTreeSet<Bytes>, Error> {
+        let waiting = self.condemned_lists(&|digest| matches!(self.stored_blob(digest), Ok(None)))?;
+        let mut freed = BTreeSet::from_iter(waiting.into_iter().map(|(_, digest)| digest));
+        for (digest, removed) in links {
+            if self.stored_blob(digest)?.is_some_and(|blob| blob.links == *removed) {
+                freed.insert(digest.clone());
+            }
+        }
+        Ok(freed)
     }
 }
 
@@ -95,7 +116,7 @@ impl Planner<'_> {
                 return Ok(());
             }
             self.plan.report.lost.push(name);
-            self.plan.commands.push(self.command(repository));
+            self.plan.trash_commands.push(self.command(repository));
         }
 
         self.plan.repositories.push(repository.id.clone());
@@ -144,7 +165,7 @@ impl Planner<'_> {
                 self.view.image_names(repository, digest)?.into_iter().for_each(|it| self.plan.report.lost.push(it));
             }
         }
-        for manifests in covered.chunks(WORK_MAX) {
+        for manifests in covered.chunks(MANIFESTS_PER_COMMAND) {
             self.run(overlay, wire::EmptyTrash { manifests: manifests.to_vec(), ..self.command(repository) })?;
         }
         Ok(())
@@ -185,7 +206,7 @@ impl Planner<'_> {
         })?;
 
         let mut has_removed = false;
-        for parts in candidates.chunks(PARTS_PER_COMMAND) {
+        for parts in candidates.chunks(MANIFESTS_PER_COMMAND) {
             self.run(overlay, wire::EmptyTrash { parts: parts.to_vec(), ..self.command(repository) })?;
             for part in parts {
                 has_removed |= overlay.get(&key(Table::Manifest, &[id, part]))?.is_none();
@@ -229,7 +250,7 @@ impl Planner<'_> {
 
         if overlay.writes() > before {
             self.items += command.manifests.len() + command.tags.len() + command.parts.len() + command.links.len();
-            self.plan.commands.push(command);
+            self.plan.trash_commands.push(command);
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use crate::Outcome;
 use crate::state::{
+    access::done,
     apply::{Applied, Machine, UNSUPPORTED},
     keys::{Table, key, segment, split_queued, timed},
     mutant::Mutant,
@@ -23,7 +24,7 @@ struct Freed {
 
 impl Machine<'_> {
     pub(in crate::state) fn free_purged(&mut self, command: &wire::FreePurged) -> Applied {
-        if command.links.len() + command.lists.len() > WORK_MAX {
+        if command.links.len() + command.lists.len() + command.blobs.len() > WORK_MAX {
             return Ok(UNSUPPORTED);
         }
         let mut freed = Freed::default();
@@ -41,7 +42,13 @@ impl Machine<'_> {
                 self.free_list(*at_mono, segment_list, &mut freed)?;
             }
         }
+        for digest in &command.blobs {
+            if self.blob(digest)?.is_none() {
+                self.record_purge(digest, &wire::Purged { blob: digest.clone(), ..wire::Purged::default() })?;
+            }
+        }
 
+        self.forget_removed(command.forget_removed_before_mono)?;
         let end = timed(Table::Purged, command.forget_before_mono, &[]);
         for (record, _) in self.tables.scan(&key(Table::Purged, &[]), &end, WORK_MAX)? {
             self.delete(&record)?;
@@ -68,6 +75,24 @@ impl Machine<'_> {
             self.free_list(self.cluster.mono, &list, &mut freed)?;
         }
         Ok(Outcome::Collected(freed.outcome))
+    }
+
+    pub(in crate::state) fn schedule_second_store_purge(
+        &mut self,
+        command: &wire::ScheduleSecondStorePurge,
+    ) -> Applied {
+        let blobs = command.purge.as_ref().map_or(&[][..], |purge| &purge.blobs);
+        if blobs.len() + command.finished.len() > WORK_MAX {
+            return Ok(UNSUPPORTED);
+        }
+        for id in &command.finished {
+            self.delete(&key(Table::SecondStorePurge, &[id]))?;
+        }
+        if let Some((purge, first)) = command.purge.as_ref().zip(blobs.first()) {
+            let id = [&self.index.to_be_bytes(), first.as_ref()].concat();
+            self.put(&timed(Table::SecondStorePurge, purge.due_mono, &id), purge)?;
+        }
+        done(1)
     }
 
     fn free_link(&mut self, hidden: &wire::HiddenLink, freed: &mut Freed) -> Result<(), TablesError> {
@@ -103,18 +128,27 @@ impl Machine<'_> {
             return Ok(());
         }
 
-        let wire::CondemnedList { next, segments, .. } = condemned;
+        let wire::CondemnedList { next, segments, digest, .. } = condemned;
+        if next == 0 {
+            self.remember_copy(&digest, list)?;
+        }
+        let blob = if self.has_purge_plans() { digest } else { Bytes::new() };
         for number in next..segments {
             let entry = segment(list, number);
             let object: wire::Segment = self.get(&entry)?.ok_or_else(|| damaged("segment of a dead list", &entry))?;
-            let purged = wire::Purged { object: object.key, length: object.length, ..wire::Purged::default() };
+            let purged = wire::Purged {
+                object: object.key,
+                length: object.length,
+                blob: blob.clone(),
+                ..wire::Purged::default()
+            };
             self.record_purge(purged.object.as_bytes(), &purged)?;
             freed.outcome.bytes += purged.length;
             freed.objects += 1;
         }
         freed.outcome.blobs += 1;
 
-        self.delete(&record)?;
+        self.drop_condemned(&record)?;
         self.put(&timed(Table::Garbage, self.cluster.mono, list), &wire::GarbageList { next, segments })
     }
 }

@@ -1,5 +1,5 @@
-//! Purges an image together with its *parts*: the platforms that it lists, and the signatures and other attachments that refer to
-//! it. A part stays if anything else holds it.
+//! `PurgeImage`, the command of feature level 7. It finds the platforms and attachments of the image by itself, and takes those that
+//! no tag, index or subject holds.
 
 use super::{RunningTags, TRASH_READ_MAX, TrashIndex, each};
 use crate::Outcome;
@@ -26,26 +26,21 @@ pub(super) struct PurgedPart {
     parts: Vec<Bytes>,
 }
 
-/// The manifests that a purge has come across.
-#[derive(Default)]
-pub(crate) struct Visited {
-    pub(crate) removed: Vec<wire::Manifest>,
-    /// The parts of the removed manifests, whether they went with them or stay.
-    pub(crate) parts: Vec<Bytes>,
-}
+/// Manifests that were removed, each with its digest.
+pub(super) type Erased = Vec<(Bytes, wire::Manifest)>;
 
-/// Applies `PurgeImage` to a scratch copy of the state.
+/// Applies `PurgeImage` to a scratch copy of the state, and returns the digests of the manifests that it removes.
 pub(crate) fn try_purge_image(
     tables: &mut dyn TablesMut,
     command: &wire::PurgeImage,
-) -> Result<(Outcome, Visited), TablesError> {
-    let mut visited = Visited::default();
-    let outcome = offline(tables, |machine| machine.purge_image(command, &mut visited))?;
-    Ok((outcome, visited))
+) -> Result<Vec<Bytes>, TablesError> {
+    let mut erased = Erased::new();
+    while let Outcome::ManifestShrunk(_) = offline(tables, |machine| machine.purge_image(command, &mut erased))? {}
+    Ok(erased.into_iter().map(|(digest, _)| digest).collect())
 }
 
 impl Machine<'_> {
-    pub(in crate::state) fn purge_image(&mut self, command: &wire::PurgeImage, visited: &mut Visited) -> Applied {
+    pub(in crate::state) fn purge_image(&mut self, command: &wire::PurgeImage, erased: &mut Erased) -> Applied {
         let wire::PurgeImage { repository: name, digest, guard } = command.clone();
         let Some(repository) = self.repository(&name)? else {
             return Ok(Outcome::RepositoryUnknown(wire::RepositoryUnknown {}));
@@ -71,9 +66,9 @@ impl Machine<'_> {
         }
 
         let mut trash = TrashIndex::read(&*self.tables, id)?;
-        self.erase_with_parts(id, &digest, manifest, &mut trash, visited)?;
+        self.erase_with_parts(id, &digest, manifest, &mut trash, erased)?;
 
-        for blob in visited.removed.iter().flat_map(|manifest| &manifest.blobs) {
+        for blob in erased.iter().flat_map(|(_, manifest)| &manifest.blobs) {
             if let Some(link) = self.unneeded_link(id, blob, &trash)? {
                 self.hide_link(id, blob, link)?;
             }
@@ -104,16 +99,14 @@ impl Machine<'_> {
         digest: &Bytes,
         manifest: wire::Manifest,
         trash: &mut TrashIndex,
-        visited: &mut Visited,
+        erased: &mut Erased,
     ) -> Result<(), TablesError> {
         let mut candidates = self.erase(id, digest, &manifest, trash)?;
-        visited.removed.push(manifest);
-        visited.parts.extend_from_slice(&candidates);
+        erased.push((digest.clone(), manifest));
 
-        while let Some(digest) = candidates.pop().filter(|_| visited.removed.len() < MANIFESTS_MAX) {
+        while let Some(digest) = candidates.pop().filter(|_| erased.len() < MANIFESTS_MAX) {
             if let Some(PurgedPart { manifest, parts }) = self.purge_part(id, &digest, trash)? {
-                visited.removed.push(manifest);
-                visited.parts.extend_from_slice(&parts);
+                erased.push((digest, manifest));
                 candidates.extend(parts);
             }
         }
@@ -166,7 +159,7 @@ impl Machine<'_> {
     }
 
     /// Removes a deleted manifest from the trash, with its tags and those of its signatures. Returns its parts.
-    fn erase(
+    pub(super) fn erase(
         &mut self,
         id: &[u8],
         digest: &Bytes,
@@ -219,10 +212,6 @@ impl Machine<'_> {
             Some(live) => Ok(Some(live)),
             None => Ok(self.deleted_manifest(id, digest)?.and_then(|trashed| trashed.manifest)),
         }
-    }
-
-    pub(super) fn deleted_manifest(&self, id: &[u8], digest: &[u8]) -> Result<Option<wire::Trashed>, TablesError> {
-        self.get(&key(Table::Trash, &[id, digest]))
     }
 
     pub(super) fn deleted_tag(&self, id: &[u8], name: &[u8]) -> Result<Option<wire::TrashedTag>, TablesError> {

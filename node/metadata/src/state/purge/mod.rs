@@ -1,27 +1,34 @@
 //! Permanent deletion. A purge skips the trash and both delays of garbage collection, in two steps:
 //!
-//! 1. `PurgeImage` (`images`) and `EmptyTrash` (`trash`) remove manifests, and *hide* the links that nothing needs any more. No
-//!    client can pull or mount a hidden link. But a manifest may still reference it, because a push in progress may have been told
-//!    that the layer exists. That, or a new upload of the layer, makes the link visible again.
+//! 1. `PurgeManifests` (`manifests`) and `EmptyTrash` (`trash`) remove manifests, and *hide* the links that nothing needs any more.
+//!    No client can pull or mount a hidden link. But a manifest may still reference it, because a push in progress may have been
+//!    told that the layer exists. That, or a new upload of the layer, makes the link visible again.
 //! 2. `FreePurged` (`free`) removes hidden links, and queues the objects of their blobs for deletion at once. Its proposer first
 //!    makes sure that no push relies on them. The state cannot tell, because a `HEAD` of a referenced layer writes nothing.
 //!
-//! Each purged object leaves a `Purged` record. With these, a point-in-time restore tells a purge from a loss (`restore`), and an
-//! operator can delete the same objects from the second store.
+//! `selection` decides which parts of an image go with it, for the plan and again for `PurgeManifests`. Feature level 7 has
+//! `PurgeImage` (`images`) in place of that command.
+//!
+//! Each purged manifest and object leaves a `Purged` record. With these, a point-in-time restore tells a purge from a loss
+//! (`restore`), and the same objects can be deleted from the second store.
 
 mod free;
 mod images;
+mod manifests;
 pub(super) mod restore;
 mod running;
+mod selection;
 mod trash;
 
-pub(crate) use images::{Visited, try_purge_image};
+pub(crate) use images::try_purge_image;
+pub(crate) use manifests::try_purge_manifests;
 pub(crate) use running::RunningTags;
+pub(crate) use selection::{KeepReason, Selection, select_with_parts};
 pub(crate) use trash::is_pending;
 
 use super::apply::Machine;
 use super::keys::{Table, key, queued, timed};
-use super::records::decode;
+use super::records::{decode, get};
 use super::removal::Removal;
 use super::tables::{Tables, TablesError};
 use super::{keys, mutant::Mutant};
@@ -33,12 +40,23 @@ use std::collections::{BTreeMap, BTreeSet};
 /// of the log entry that hid it. That time never comes, so ordinary collection skips the link. It also sorts hidden links to the
 /// end of the queue `LinkDue`, where they are easy to list, and the index tells two purges of one link apart.
 pub(crate) const HIDDEN_LEASE: u64 = 1 << 62;
-/// Number of a repository's deleted manifests, and of its deleted tags, that one command reads. With more, a purge cannot tell what
-/// an undelete needs, and leaves all parts and layers.
+/// Number of a repository's deleted manifests, and of its deleted tags, that [`TrashIndex`] reads. With more, it cannot tell what an
+/// undelete needs, and its user leaves all parts and layers.
 const TRASH_READ_MAX: usize = 100_000;
 
 pub(crate) fn is_hidden(link: &wire::Link) -> bool {
     link.references == 0 && link.eligible_mono >= HIDDEN_LEASE
+}
+
+/// True if purges have hidden every link to a blob, so that no repository can be the source of a mount.
+pub(crate) fn is_hidden_everywhere(tables: &dyn Tables, digest: &[u8], blob: &wire::Blob) -> Result<bool, TablesError> {
+    let mut hidden = 0;
+    each(tables, &key(Table::Location, &[digest, &[Table::Link as u8]]), |id, ()| {
+        let is_hidden = get(tables, &key(Table::Link, &[id, digest]))?.as_ref().is_some_and(is_hidden);
+        hidden += u64::from(is_hidden);
+        Ok(is_hidden)
+    })?;
+    Ok(hidden > 0 && hidden == blob.links)
 }
 
 /// Calls `visit` for each record whose key begins with `prefix`, with the rest of that key, until it returns false. The result is
@@ -62,7 +80,7 @@ pub(crate) fn each<M: prost::Message + Default>(
     Ok(true)
 }
 
-/// The trash of one repository, indexed by the content that its undeletes need.
+/// The trash of one repository, indexed in memory by the content that its undeletes need. For the commands of feature level 7.
 #[derive(Default)]
 struct TrashIndex {
     /// For each blob and each child manifest, the number of deleted manifests that list it.
@@ -128,17 +146,6 @@ impl Machine<'_> {
     fn unneeded_link(&self, id: &[u8], digest: &[u8], trash: &TrashIndex) -> Result<Option<wire::Link>, TablesError> {
         let undelete_needs_it = trash.lists(digest) && !self.broken(Mutant::PurgeIgnoresTrash);
         Ok(self.blob_link(id, digest)?.filter(|link| link.references == 0 && !undelete_needs_it))
-    }
-
-    /// True if purges have hidden every link to a blob, so that no repository can be the source of a mount.
-    pub(super) fn is_hidden_everywhere(&self, digest: &[u8], blob: &wire::Blob) -> Result<bool, TablesError> {
-        let mut hidden = 0;
-        each(&*self.tables, &key(Table::Location, &[digest, &[Table::Link as u8]]), |id, ()| {
-            let is_hidden = self.blob_link(id, digest)?.as_ref().is_some_and(is_hidden);
-            hidden += u64::from(is_hidden);
-            Ok(is_hidden)
-        })?;
-        Ok(hidden > 0 && hidden == blob.links)
     }
 
     fn hide_link(&mut self, id: &[u8], digest: &[u8], link: wire::Link) -> Result<(), TablesError> {

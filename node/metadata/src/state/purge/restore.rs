@@ -1,12 +1,12 @@
 //! Repeats later purges in a state that was restored from an earlier time. Otherwise the purged images would come back: without
 //! their layers, or with a leaked secret. Nothing protects an image here, because it is gone either way.
 
-use super::{TrashIndex, Visited, each};
+use super::{TrashIndex, each};
 use crate::state::foreign_layers::required_blobs;
 use crate::state::{
     apply::{Machine, offline},
     keys::{Table, key, split_timed},
-    records::{decode, scan},
+    records::{decode, key_suffixes, scan},
     tables::{Pair, TablesError, TablesMut},
 };
 use bytes::Bytes;
@@ -18,7 +18,9 @@ use std::collections::BTreeSet;
 pub struct LaterPurges {
     /// Images that were purged by name: the repository, and the digest in its stored form.
     pub images: BTreeSet<(String, Bytes)>,
-    /// Blobs of the restored state whose objects are gone.
+    /// Those of the `images` whose purged parts are among them, too. Their other parts have stayed.
+    pub with_recorded_parts: BTreeSet<(String, Bytes)>,
+    /// Blobs that were purged.
     pub blobs: BTreeSet<Bytes>,
     /// Their `Purged` records. The new cluster keeps them for the second store, and for another restore.
     pub records: Vec<Pair>,
@@ -40,7 +42,7 @@ pub fn repeat_purges(tables: &mut dyn TablesMut, purges: &LaterPurges) -> Result
         for id in ids {
             names.extend(machine.repeat_purges_in(&id, purges)?);
         }
-        machine.discard_purged_objects(&purges.records)?;
+        machine.discard_purged_objects(purges)?;
         if machine.cluster.feature_level >= PURGE_LEVEL {
             purges.records.iter().try_for_each(|(record, value)| machine.tables.put(record, value))?;
         }
@@ -51,9 +53,9 @@ pub fn repeat_purges(tables: &mut dyn TablesMut, purges: &LaterPurges) -> Result
 impl Machine<'_> {
     /// Queues the purged objects for deletion, although they are gone. While they only wait for `gc.deletedelay`, a repair would
     /// copy them back from the second store.
-    fn discard_purged_objects(&mut self, records: &[Pair]) -> Result<(), TablesError> {
+    fn discard_purged_objects(&mut self, purges: &LaterPurges) -> Result<(), TablesError> {
         let mut lists = BTreeSet::new();
-        for (record, value) in records {
+        for (record, value) in &purges.records {
             let purged: wire::Purged = decode(record, value.clone())?;
             let object: Option<wire::Object> = self.get(&key(Table::Object, &[purged.object.as_bytes()]))?;
             if let Some(wire::Object { state: Some(wire::object::State::Live(list)) }) = object {
@@ -62,11 +64,16 @@ impl Machine<'_> {
         }
 
         for (entry, value) in scan(&*self.tables, Table::Condemned, &[], usize::MAX)? {
-            let Some((_, list)) = split_timed(&entry).filter(|(_, list)| lists.contains(*list)) else { continue };
-            let wire::CondemnedList { next, segments, .. } = decode(&entry, value)?;
+            let wire::CondemnedList { next, segments, digest, .. } = decode(&entry, value)?;
+            let is_purged_blob = purges.blobs.contains(&digest);
+            let Some((_, list)) = split_timed(&entry).filter(|(_, list)| is_purged_blob || lists.contains(*list))
+            else {
+                continue;
+            };
+            self.remember_copy(&digest, list)?;
             let mut all = segments;
             self.take_off(list, next, segments, &mut all)?;
-            self.delete(&entry)?;
+            self.drop_condemned(&entry)?;
         }
         Ok(())
     }
@@ -86,9 +93,14 @@ impl Machine<'_> {
         let mut unneeded = BTreeSet::new();
         for digest in &affected {
             let Some(manifest) = self.live_or_deleted(id, digest)? else { continue };
-            let mut visited = Visited::default();
-            self.erase_with_parts(id, digest, manifest, &mut trash, &mut visited)?;
-            unneeded.extend(visited.removed.into_iter().flat_map(|manifest| manifest.blobs));
+            unneeded.extend(manifest.blobs.iter().cloned());
+            if purges.with_recorded_parts.contains(&(repository.name.clone(), digest.clone())) {
+                self.erase(id, digest, &manifest, &mut trash)?;
+                continue;
+            }
+            let mut erased = Vec::new();
+            self.erase_with_parts(id, digest, manifest, &mut trash, &mut erased)?;
+            unneeded.extend(erased.into_iter().flat_map(|(_, manifest)| manifest.blobs));
         }
 
         // No push is in progress, so links need not be hidden first.
@@ -164,8 +176,6 @@ impl Machine<'_> {
 
     /// The last fields of all entries that an index table has for a manifest.
     fn index_entries(&self, table: Table, id: &[u8], digest: &[u8]) -> Result<Vec<Bytes>, TablesError> {
-        let prefix = key(table, &[id, digest]).len();
-        let entries = scan(&*self.tables, table, &[id, digest], usize::MAX)?;
-        Ok(entries.into_iter().map(|(entry, _)| Bytes::from(entry).slice(prefix..)).collect())
+        key_suffixes(&*self.tables, table, &[id, digest], usize::MAX)
     }
 }

@@ -92,7 +92,7 @@ impl Machine<'_> {
         if trashed.at_wall > until_wall || runs {
             return Ok(());
         }
-        self.forget_manifest(&repository.id, digest, trashed.until_mono)
+        self.forget_manifest(&repository.id, digest, trashed.until_mono).map(drop)
     }
 
     fn forget_deleted_tag(
@@ -147,7 +147,8 @@ impl Machine<'_> {
         let Some(manifest) = self.manifest(id, digest)? else { return Ok(false) };
         let hold = self.holds(repository).of(digest, &manifest, None)?;
         let is_held_indefinitely = hold.as_ref().is_some_and(|hold| !Hold::ends(hold));
-        if is_held_indefinitely {
+        let is_needed_later = manifest.awaits_index_mono.max(manifest.rollback_mono) > self.cluster.mono;
+        if is_held_indefinitely || is_needed_later {
             return Ok(false);
         }
 

@@ -382,6 +382,8 @@ impl Model {
             | Command::UndoRun(_)
             | Command::RestoreWithinQuotas(_)
             | Command::PurgeImage(_)
+            | Command::PurgeManifests(_)
+            | Command::ScheduleSecondStorePurge(_)
             | Command::EmptyTrash(_)
             | Command::FreePurged(_)
             | Command::PurgeCached(_)

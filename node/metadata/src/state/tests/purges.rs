@@ -1,12 +1,15 @@
-//! Purges at feature level 7: their rules, and that a plan predicts their effects.
+//! Purges: their rules, and that a plan predicts their effects.
+
+mod everywhere;
+mod parts;
 
 use super::*;
 use crate::{
-    inspect::{ImageRefusal, PurgePlan},
+    inspect::{ImageRefusal, PurgePlan, PurgeTarget},
     state::{LaterPurges, repeat_purges},
 };
 use flotilla_proto::{
-    metadata::{HOUR_MS, PURGE_LEVEL},
+    metadata::{HOUR_MS, PURGE_LEVEL, PURGE_PLANS_LEVEL},
     oci::cosign,
 };
 use std::collections::BTreeSet;
@@ -20,18 +23,26 @@ struct Registry {
 
 impl Registry {
     fn new() -> Self {
+        Self::at_level(PURGE_PLANS_LEVEL)
+    }
+
+    fn at_level(level: u32) -> Self {
         let mut registry = Self { tables: MemoryTables::new(), index: 0 };
-        registry.run(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: PURGE_LEVEL }));
+        registry.run(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level }));
         (0..3).for_each(|_| registry.pass(1));
         registry
     }
 
     /// Each command has a later wall time than the one before.
     fn run(&mut self, command: Command) -> Outcome {
-        self.index += 1;
-        let outcome = one(&mut self.tables, self.index, operation(Bytes::new(), self.index, command));
+        let outcome = self.run_unchecked(command);
         self.assert_consistent();
         outcome
+    }
+
+    fn run_unchecked(&mut self, command: Command) -> Outcome {
+        self.index += 1;
+        one(&mut self.tables, self.index, operation(Bytes::new(), self.index, command))
     }
 
     fn assert_consistent(&self) {
@@ -51,6 +62,11 @@ impl Registry {
     }
 
     fn upload(&mut self, repository: u8, blob: u8) {
+        self.upload_unchecked(repository, blob);
+        self.assert_consistent();
+    }
+
+    fn upload_unchecked(&mut self, repository: u8, blob: u8) {
         let session_id = self.new_id();
         let open = wire::OpenSession {
             session_id: session_id.clone(),
@@ -59,10 +75,10 @@ impl Registry {
             idle_ms: HOUR_MS,
             hard_ms: HOUR_MS,
         };
-        self.run(Command::OpenSession(open));
+        self.run_unchecked(Command::OpenSession(open));
 
         let segment = wire::Segment { key: format!("0/{}", self.index), length: blob.into(), ..Default::default() };
-        self.run(Command::CommitBlob(wire::CommitBlob {
+        self.run_unchecked(Command::CommitBlob(wire::CommitBlob {
             session_id,
             at: 0,
             segment: Some(segment),
@@ -134,19 +150,75 @@ impl Registry {
         records::scan(&self.tables, table, &[], usize::MAX).unwrap().len()
     }
 
-    /// Purges an image as a node does, and checks the plan against the bytes that are freed.
+    /// `REPOSITORY@DIGEST` for each live and deleted manifest, with the id of its repository.
+    fn manifests(&self) -> BTreeSet<(String, Vec<u8>)> {
+        let view = self.view();
+        let records =
+            [Table::Manifest, Table::Trash].map(|table| records::scan(&self.tables, table, &[], usize::MAX).unwrap());
+        let name = |(record, _): (Vec<u8>, _)| {
+            let repository = view.repository_record(&record[1..17]).unwrap().unwrap().name;
+            (format!("{repository}@{}", crate::inspect::digest_text(&record[17..])), record[1..17].to_vec())
+        };
+        records.into_iter().flatten().map(name).collect()
+    }
+
+    fn has(&self, repository: u8, manifest: u8) -> bool {
+        self.manifests().iter().any(|(image, _)| *image == format!("{}@{}", name(repository), digest(manifest)))
+    }
+
+    fn plan(&self, repository: u8, manifest: u8) -> Result<PurgePlan, ImageRefusal> {
+        let target = PurgeTarget::Image(name(repository).parse().unwrap(), digest(manifest));
+        self.view().plan_image_purge(&target).unwrap()
+    }
+
     fn purge(&mut self, repository: u8, manifest: u8) -> Result<PurgePlan, ImageRefusal> {
-        let plan = self.view().plan_image_purge(&name(repository).parse().unwrap(), &digest(manifest)).unwrap()?;
-        let purge = wire::PurgeImage { repository: name(repository), digest: stored(manifest), guard: None };
-        self.run(Command::PurgeImage(purge));
-        assert_eq!(self.free(&|digest| plan.blobs.contains_key(digest)), plan.report.bytes);
+        let plan = self.plan(repository, manifest)?;
+        self.execute(&plan);
         Ok(plan)
+    }
+
+    fn purge_everywhere(&mut self, content: u8) -> Result<PurgePlan, ImageRefusal> {
+        let plan = self.view().plan_image_purge(&PurgeTarget::Everywhere(digest(content))).unwrap()?;
+        self.execute(&plan);
+        assert!(self.manifests().iter().all(|(image, _)| !image.ends_with(&digest(content).to_string())));
+        assert_eq!(self.view().blob_anywhere(&digest(content)).unwrap(), None);
+        Ok(plan)
+    }
+
+    /// The first step of a purge, as a node does it.
+    fn remove_manifests(&mut self, plan: &PurgePlan) {
+        if self.view().cluster().unwrap().feature_level == PURGE_LEVEL {
+            let wire::PurgeManifests { repository, images, .. } = plan.image_commands[0].clone();
+            self.run(Command::PurgeImage(wire::PurgeImage { repository, digest: images[0].clone(), guard: None }));
+            return;
+        }
+        for command in &plan.image_commands {
+            while let Outcome::ManifestShrunk(_) = self.run(Command::PurgeManifests(command.clone())) {}
+        }
+    }
+
+    /// Both steps. Checks that exactly the listed manifests and bytes go.
+    fn execute(&mut self, plan: &PurgePlan) {
+        let before = self.manifests();
+        self.remove_manifests(plan);
+        assert_eq!(self.free(&|digest| plan.blobs.contains_key(digest)), plan.report.bytes);
+
+        let after = self.manifests();
+        let gone = Vec::from_iter(before.difference(&after).map(|(image, _)| image));
+        let mut listed = Vec::from_iter(plan.report.manifests.iter().map(|manifest| &manifest.image));
+        listed.sort();
+        assert_eq!(gone, listed);
+        assert!(plan.report.kept_manifests.iter().all(|kept| after.iter().any(|(image, _)| *image == kept.image)));
+
+        let is_stored = |text: &str| self.view().blob_anywhere(&text.parse().unwrap()).unwrap().is_some();
+        assert!(plan.report.layers.iter().all(|layer| !is_stored(&layer.digest)));
+        assert!(plan.report.kept_layers.iter().all(|layer| is_stored(&layer.digest)));
     }
 
     /// The same for the trash.
     fn empty_trash(&mut self, until_wall: u64) -> PurgePlan {
         let plan = self.view().plan_trash_purge(until_wall).unwrap();
-        for command in plan.commands.clone() {
+        for command in plan.trash_commands.clone() {
             self.run(Command::EmptyTrash(command));
         }
         for repository_id in plan.repositories.clone() {
@@ -160,8 +232,8 @@ impl Registry {
     fn free(&mut self, is_selected: &dyn Fn(&[u8]) -> bool) -> u64 {
         let view = self.view();
         let links = view.hidden_links(None, 500).unwrap();
-        let lists = view.condemned_lists(is_selected, 500).unwrap().into_iter().map(|(id, _)| id).collect();
-        match self.run(Command::FreePurged(wire::FreePurged { links, lists, forget_before_mono: 0 })) {
+        let lists = view.condemned_lists(is_selected).unwrap().into_iter().map(|(id, _)| id).collect();
+        match self.run(Command::FreePurged(wire::FreePurged { links, lists, ..Default::default() })) {
             Outcome::Collected(freed) => freed.bytes,
             other => panic!("{other:?}"),
         }
@@ -244,7 +316,7 @@ fn a_platform_and_a_running_image_are_refused_and_the_trash_keeps_what_runs() {
         assert_eq!(registry.purge(0, 100).unwrap_err(), ImageRefusal::ListedBy("team/app0:v1".to_owned()));
 
         registry.report_running(&reference);
-        let runs = ImageRefusal::Runs(vec!["prod".to_owned()]);
+        let runs = ImageRefusal::Runs("team/app0:v1".to_owned(), vec!["prod".to_owned()]);
         assert_eq!(registry.purge(0, 102).unwrap_err(), runs);
         registry.delete(0, 102);
         assert_eq!(registry.purge(0, 102).unwrap_err(), runs);
@@ -265,7 +337,8 @@ fn an_image_that_runs_under_a_deleted_tag_stays() {
         tag: "v1".to_owned(),
         ..Default::default()
     }));
-    assert_eq!(registry.purge(0, 102).unwrap_err(), ImageRefusal::Runs(vec!["prod".to_owned()]));
+    let runs = ImageRefusal::Runs(format!("team/app0@{}", digest(102)), vec!["prod".to_owned()]);
+    assert_eq!(registry.purge(0, 102).unwrap_err(), runs);
 
     registry.delete(0, 102);
     assert_eq!(registry.empty_trash(u64::MAX).report.bytes, 0);
@@ -285,7 +358,7 @@ fn a_mount_without_a_source_needs_a_link_that_is_not_hidden() {
     let mut registry = Registry::new();
     registry.push(0, 100, &[1, 2], None, "leak");
     registry.push(1, 101, &[2], None, "other");
-    registry.run(Command::PurgeImage(wire::PurgeImage { repository: name(0), digest: stored(100), guard: None }));
+    registry.remove_manifests(&registry.plan(0, 100).unwrap());
 
     for blob in [1, 2] {
         let mount =
@@ -343,6 +416,8 @@ enum Action {
     DeleteRepository(u8),
     Collect,
     Purge(u8, u8),
+    PurgeEverywhere(u8),
+    Upgrade,
     EmptyTrash,
 }
 
@@ -358,6 +433,8 @@ fn action() -> impl Strategy<Value = Action> {
         1 => (0..2_u8).prop_map(Action::DeleteRepository),
         1 => Just(Action::Collect),
         2 => image().prop_map(|(repository, manifest)| Action::Purge(repository, manifest)),
+        1 => prop_oneof![1..8_u8, 100..108_u8].prop_map(Action::PurgeEverywhere),
+        1 => Just(Action::Upgrade),
         1 => Just(Action::EmptyTrash),
     ]
 }
@@ -389,8 +466,16 @@ impl Registry {
                 self.run(Command::PurgeTrash(wire::PurgeTrash { limit: 1_000 }));
                 self.run(Command::SweepManifests(wire::SweepManifests { limit: 1_000, untagged: false }));
                 self.run(Command::Collect(wire::Collect { limit: 1_000, links: Vec::new() }));
+                self.run(Command::StartDelete(wire::StartDelete { limit: 1_000 }));
             }
             Action::Purge(repository, manifest) => _ = self.purge(repository, manifest),
+            Action::PurgeEverywhere(content) => {
+                self.act(&Action::Upgrade);
+                _ = self.purge_everywhere(content);
+            }
+            Action::Upgrade => {
+                _ = self.run(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: PURGE_PLANS_LEVEL }))
+            }
             Action::EmptyTrash => _ = self.empty_trash(u64::MAX),
         }
     }
@@ -402,19 +487,22 @@ impl Registry {
         let mut lists = BTreeSet::new();
         for (entry, record) in later.view().purges(None, usize::MAX).unwrap() {
             purges.records.push((entry, prost::Message::encode_to_vec(&record)));
+            purges.blobs.extend((!record.blob.is_empty()).then_some(record.blob));
+            let image = (record.repository, record.digest);
+            purges.with_recorded_parts.extend(record.has_recorded_parts.then(|| image.clone()));
             match view.object(&record.object).unwrap().and_then(|object| object.state) {
                 Some(wire::object::State::Live(list)) => _ = lists.insert(list),
-                _ => _ = purges.images.insert((record.repository, record.digest)),
+                _ => _ = purges.images.insert(image),
             }
         }
-        purges.blobs = view.blobs_with_lists(&lists).unwrap().iter().map(|(it, _)| it.to_bytes().into()).collect();
+        purges.blobs.extend(view.blobs_with_lists(&lists).unwrap().iter().map(|(it, _)| Bytes::from(it.to_bytes())));
 
         repeat_purges(&mut self.tables, &purges).unwrap();
         self.assert_consistent();
         assert_eq!(self.view().blobs_with_lists(&lists).unwrap(), []);
 
         // A repair would fetch the objects of these lists from the second store.
-        let condemned = self.view().condemned_lists(&|_| true, usize::MAX).unwrap();
+        let condemned = self.view().condemned_lists(&|_| true).unwrap();
         assert!(condemned.iter().all(|(id, _)| !lists.contains(&id.segment_list)));
     }
 }
@@ -425,10 +513,11 @@ proptest! {
     /// Each command also checks the invariants, and each purge its plan.
     #[test]
     fn a_plan_predicts_the_freed_bytes_and_a_restore_repeats_the_purge(
+        level in PURGE_LEVEL..=PURGE_PLANS_LEVEL,
         before in prop::collection::vec(action(), 0..25),
         after in prop::collection::vec(action(), 0..15),
     ) {
-        let mut registry = Registry::new();
+        let mut registry = Registry::at_level(level);
         before.iter().for_each(|action| registry.act(action));
         let mut restored = registry.clone();
         after.iter().for_each(|action| registry.act(action));

@@ -6,7 +6,7 @@
 
 use super::*;
 use crate::state::purge::HIDDEN_LEASE;
-use flotilla_proto::metadata::PURGE_LEVEL;
+use flotilla_proto::metadata::PURGE_PLANS_LEVEL;
 
 #[derive(Clone)]
 pub(in super::super) struct Purges;
@@ -74,7 +74,7 @@ impl Scene for Purges {
 
     fn begin(&self, world: &mut World) {
         let whole = Broken::default();
-        world.apply(whole, Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: PURGE_LEVEL }));
+        world.apply(whole, Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: PURGE_PLANS_LEVEL }));
         world.tick(whole);
         upload(world, whole, 1);
         world.apply(whole, manifest(LEAKED, &[LAYER], &[], None, &["leaked"]));
@@ -143,8 +143,10 @@ impl Scene for Purges {
             PurgesAct::Undelete => undelete(world, broken),
             PurgesAct::Purge(d) => {
                 world.step("purges");
-                let purge = wire::PurgeImage { repository: name(0), digest: stored(*d), guard: None };
-                world.apply(broken, Command::PurgeImage(purge));
+                let images = vec![stored(*d)];
+                let purge =
+                    wire::PurgeManifests { repository: name(0), repository_id: id(HOME), images, ..Default::default() };
+                world.apply(broken, Command::PurgeManifests(purge));
             }
             PurgesAct::EmptyTrash => {
                 world.step("purges");

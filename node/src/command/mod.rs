@@ -16,5 +16,5 @@ pub use explain::explain;
 pub use garbage_collect::{Output, garbage_collect};
 pub use recover::{Choices, recover};
 pub use repair::repair;
-pub use restore::{Allowed, Drilled, Options, Wanted, list, list_with, rehearse, rehearse_with, restore, restore_with};
+pub use restore::{Allowed, Drilled, Options, Wanted, list, rehearse, restore};
 pub use running::check_running;

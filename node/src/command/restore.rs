@@ -94,22 +94,9 @@ pub struct Options {
 /// the blob store from then on, and the old one refuses changes.
 ///
 /// # Errors
-/// If the data directory is not empty, the owner of the store runs, or the moment cannot be restored. An error before the last step changes nothing but the owner
-/// of the store; the restore can be repeated then.
-pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyhow::Result<String> {
-    restore_with(config, wanted, allowed, Options::default()).await
-}
-
-/// Like [`restore`], with further options.
-///
-/// # Errors
-/// As [`restore`], and if images lack blobs, unless that is accepted.
-pub async fn restore_with(
-    config: &Config,
-    wanted: &Wanted,
-    allowed: Allowed,
-    options: Options,
-) -> anyhow::Result<String> {
+/// If the data directory is not empty, the owner of the store runs, the moment cannot be restored, or images lack blobs and that is
+/// not accepted. An error before the last step changes nothing but the owner of the store; the restore can be repeated then.
+pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed, options: Options) -> anyhow::Result<String> {
     let mut vacant = Vacant::open(config, allowed.set_aside)?;
     let history = if options.second { History::Chosen } else { choose_history(config, wanted).await? };
     let is_second_newer = history == History::InSecondStore;
@@ -272,15 +259,7 @@ pub async fn restore_with(
 ///
 /// # Errors
 /// If the blob store cannot be read.
-pub async fn list(config: &Config) -> anyhow::Result<String> {
-    list_with(config, Options::default()).await
-}
-
-/// Like [`list`], with further options.
-///
-/// # Errors
-/// As [`list`].
-pub async fn list_with(config: &Config, options: Options) -> anyhow::Result<String> {
+pub async fn list(config: &Config, options: Options) -> anyhow::Result<String> {
     let blobs = open_chosen(config, options).await?;
     let owner = Marker::read(&*blobs).await?;
     let archives = Archive::list(&blobs).await?;
@@ -336,15 +315,7 @@ pub struct Drilled {
 ///
 /// # Errors
 /// If the moment cannot be restored, or the blob store cannot be read.
-pub async fn rehearse(config: &Config, wanted: &Wanted, hash: bool) -> anyhow::Result<Drilled> {
-    rehearse_with(config, wanted, hash, Options::default()).await
-}
-
-/// Like [`rehearse`], with further options.
-///
-/// # Errors
-/// As [`rehearse`].
-pub async fn rehearse_with(config: &Config, wanted: &Wanted, hash: bool, options: Options) -> anyhow::Result<Drilled> {
+pub async fn rehearse(config: &Config, wanted: &Wanted, hash: bool, options: Options) -> anyhow::Result<Drilled> {
     let (result, verdict) = match run_drill(config, wanted, hash, options).await {
         Ok((drilled, verdict)) => (Ok(drilled), verdict),
         Err(error) => {

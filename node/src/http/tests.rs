@@ -159,7 +159,12 @@ impl Cluster {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             addresses.push(listener.local_addr().unwrap());
             let handler = move |request| front.clone().handle(request);
-            lifecycle.spawn(server::serve(listener, lifecycle.clone(), Some(metrics), handler));
+            lifecycle.spawn(server::serve(
+                listener,
+                lifecycle.clone(),
+                server::Settings { metrics: Some(metrics), ..Default::default() },
+                handler,
+            ));
         }
         Self { nodes: addresses, registries, metadata, access, blobs, readiness, lifecycle }
     }

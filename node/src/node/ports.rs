@@ -47,9 +47,9 @@ impl Node {
             let listener = listen::listen(ops)?;
             // Has its own lifecycle: probes and scrapes are answered while requests drain, and the stop does not wait for them.
             let serve = move |request| pages.clone().handle(request);
-            let case = http::HeaderCase::from_config(self.config.http1);
-            let settings = server::Settings::default();
-            services.spawn(server::serve_with_header_case(listener, Lifecycle::new(), settings, case, serve));
+            let header_case = http::HeaderCase::from_config(self.config.http1);
+            let settings = server::Settings { header_case, ..server::Settings::default() };
+            services.spawn(server::serve(listener, Lifecycle::new(), settings, serve));
         }
         let verifier = Verifier::with_backups(
             self.outage.content(),
@@ -130,6 +130,7 @@ impl Node {
             headers,
             http1_only: !self.config.http.http2,
             tls: tls.map(|tls| tls.with_admission(self.admission.clone())),
+            header_case: http::HeaderCase::from_config(self.config.http1),
         };
         let public = public.listen()?;
         // Scripts for registry:2 wait for these words.
@@ -140,7 +141,6 @@ impl Node {
             let remotes = remotes.read().clone();
             front.with_remotes(remotes.proxy().cloned(), remotes.pulls()).handle_detached(request, requests.clone())
         };
-        let case = http::HeaderCase::from_config(self.config.http1);
-        Ok(self.lifecycle.spawn(server::serve_with_header_case(public, self.lifecycle.clone(), settings, case, handle)))
+        Ok(self.lifecycle.spawn(server::serve(public, self.lifecycle.clone(), settings, handle)))
     }
 }

@@ -58,14 +58,14 @@ pub(super) async fn run(config: &Config, stateless: &config::Stateless, lifecycl
 
     // With a lifecycle of its own, the ops address answers while requests drain, and the stop does not wait for it.
     let mut services = JoinSet::new();
-    let case = http::HeaderCase::from_config(config.http1);
+    let header_case = http::HeaderCase::from_config(config.http1);
     if let Some(address) = &config.http.debug_addr {
         let listener = listen::listen(listen::bind(address).await.context("http.debug.addr")?)?;
         let path = config.http.metrics_path.as_deref();
         let pages = http::Ops::new(readiness.subscribe(), health, Arc::new(metrics), path);
         let serve = move |request| pages.clone().handle(request);
-        let settings = server::Settings::default();
-        services.spawn(server::serve_with_header_case(listener, Lifecycle::new(), settings, case, serve));
+        let settings = server::Settings { header_case, ..server::Settings::default() };
+        services.spawn(server::serve(listener, Lifecycle::new(), settings, serve));
     }
 
     // The port opens before a member is ready, so that clients get an error which says so.
@@ -76,10 +76,11 @@ pub(super) async fn run(config: &Config, stateless: &config::Stateless, lifecycl
         headers: config.http.headers.clone(),
         http1_only: !config.http.http2,
         tls: tls.map(|tls| tls.acceptor.with_admission(admission.clone())),
+        header_case,
     };
     info!("listening on {public}{}", if settings.tls.is_some() { ", tls" } else { "" });
     let handle = move |request| front.clone().handle(request);
-    let accepting = lifecycle.spawn(server::serve_with_header_case(public, lifecycle.clone(), settings, case, handle));
+    let accepting = lifecycle.spawn(server::serve(public, lifecycle.clone(), settings, handle));
 
     let follow_members = node.watch(|members| {
         if !lifecycle.leaving().is_cancelled() {

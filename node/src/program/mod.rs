@@ -86,11 +86,9 @@ pub fn main(commit: &str) -> ExitCode {
             let wanted = command::Wanted { at, cluster };
             match drill {
                 true => runtime.block_on(rehearse(config.as_deref(), &wanted, hash, options)),
-                false if list => {
-                    offline(config.as_deref(), |config| runtime.block_on(command::list_with(config, options)))
-                }
+                false if list => offline(config.as_deref(), |config| runtime.block_on(command::list(config, options))),
                 false => offline(config.as_deref(), |config| {
-                    runtime.block_on(command::restore_with(config, &wanted, allowed, options))
+                    runtime.block_on(command::restore(config, &wanted, allowed, options))
                 }),
             }
         }
@@ -171,7 +169,7 @@ async fn rehearse(file: Option<&Path>, wanted: &command::Wanted, hash: bool, opt
         Ok(config) => config,
         Err(mistakes) => return refused(&mistakes),
     };
-    match command::rehearse_with(&config, wanted, hash, options).await {
+    match command::rehearse(&config, wanted, hash, options).await {
         Ok(command::Drilled { page, is_complete }) => {
             let printed = print(&page);
             if is_complete { printed } else { ExitCode::FAILURE }

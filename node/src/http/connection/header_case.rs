@@ -4,9 +4,10 @@
 
 use crate::config;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum HeaderCase {
     /// `Docker-Content-Digest`, as Go's HTTP server writes it.
+    #[default]
     Title,
     /// `docker-content-digest`
     Lower,

@@ -87,34 +87,13 @@ pub struct Settings {
     pub headers: HeaderMap,
     /// Enables TLS, except on a Unix socket.
     pub tls: Option<tls::Acceptor>,
-}
-
-/// Like [`serve_with`], without TLS and with default limits.
-pub async fn serve<H, F>(listener: impl Into<Listener>, lifecycle: Lifecycle, metrics: Option<Metrics>, handler: H)
-where
-    H: Fn(Request<Incoming>) -> F + Clone + Send + Sync + Unpin + 'static,
-    F: Future<Output = Response<Body>> + Send + 'static,
-{
-    serve_with(listener, lifecycle, Settings { metrics, ..Settings::default() }, handler).await;
+    /// Spelling of the header names in HTTP/1 responses.
+    pub(crate) header_case: HeaderCase,
 }
 
 /// Accepts connections until the soft stop, then returns at once. Open connections finish as tracked tasks.
-pub async fn serve_with<H, F>(listener: impl Into<Listener>, lifecycle: Lifecycle, settings: Settings, handler: H)
+pub async fn serve<H, F>(listener: impl Into<Listener>, lifecycle: Lifecycle, settings: Settings, handler: H)
 where
-    H: Fn(Request<Incoming>) -> F + Clone + Send + Sync + Unpin + 'static,
-    F: Future<Output = Response<Body>> + Send + 'static,
-{
-    serve_with_header_case(listener, lifecycle, settings, HeaderCase::Title, handler).await;
-}
-
-/// Like [`serve_with`]. The header case is a separate argument because [`Settings`] is released and cannot gain fields.
-pub(crate) async fn serve_with_header_case<H, F>(
-    listener: impl Into<Listener>,
-    lifecycle: Lifecycle,
-    settings: Settings,
-    header_case: HeaderCase,
-    handler: H,
-) where
     H: Fn(Request<Incoming>) -> F + Clone + Send + Sync + Unpin + 'static,
     F: Future<Output = Response<Body>> + Send + 'static,
 {
@@ -122,7 +101,7 @@ pub(crate) async fn serve_with_header_case<H, F>(
     let connections = Arc::new(Semaphore::new(settings.limits.connections));
     let refused = Arc::new(Semaphore::new(REFUSED_MAX));
     let draining = lifecycle.draining().clone();
-    let server = Arc::new(Server::new(settings, header_case, lifecycle.clone(), handler));
+    let server = Arc::new(Server::new(settings, lifecycle.clone(), handler));
     let accept = async {
         loop {
             let (socket, peer) = match listener.accept().await {
@@ -149,7 +128,6 @@ pub(crate) async fn serve_with_header_case<H, F>(
 
 struct Server<H> {
     settings: Settings,
-    header_case: HeaderCase,
     lifecycle: Lifecycle,
     http1: http1::Builder,
     http2: http2::Builder<TokioExecutor>,
@@ -163,14 +141,14 @@ where
     H: Fn(Request<Incoming>) -> F + Clone + Send + Sync + Unpin + 'static,
     F: Future<Output = Response<Body>> + Send + 'static,
 {
-    fn new(settings: Settings, header_case: HeaderCase, lifecycle: Lifecycle, handler: H) -> Self {
+    fn new(settings: Settings, lifecycle: Lifecycle, handler: H) -> Self {
         let mut http1 = http1::Builder::new();
         // `pipeline_flush` stays off, because it makes hyper copy the chunks of a body into one buffer. hyper's header timeout
         // stays off, because it sets a timer for every request, while `Watch` has one per connection.
         http1.timer(TokioTimer::new()).header_read_timeout(None);
         // A client may close its sending side after the request and still wait for the response.
         http1.half_close(true);
-        http1.title_case_headers(header_case == HeaderCase::Title);
+        http1.title_case_headers(settings.header_case == HeaderCase::Title);
         http1.max_headers(HEADERS_MAX).max_header_size(HEAD_BYTES_MAX);
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2
@@ -178,7 +156,7 @@ where
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .keep_alive_interval(PING_INTERVAL);
-        Self { settings, header_case, lifecycle, http1, http2, handler, requests: Arc::default() }
+        Self { settings, lifecycle, http1, http2, handler, requests: Arc::default() }
     }
 
     async fn connection(self: Arc<Self>, socket: Socket, peer: Option<SocketAddr>, _permit: OwnedSemaphorePermit) {
@@ -221,8 +199,11 @@ where
             match is_http2 {
                 None => break wire,
                 Some(true) if self.settings.http1_only => {
-                    return last_words(wire, &Refusal::Http2.bytes(false, &self.settings.headers, self.header_case))
-                        .await;
+                    return last_words(
+                        wire,
+                        &Refusal::Http2.bytes(false, &self.settings.headers, self.settings.header_case),
+                    )
+                    .await;
                 }
                 Some(true) => return Box::pin(self.http2(wire, end)).await,
                 Some(false) => match Box::pin(self.http1(wire, end)).await {
@@ -284,7 +265,7 @@ where
 
     async fn reject(&self, wire: Transport, refusal: Refusal) {
         let is_head = wire.is_at_head();
-        last_words(wire, &refusal.bytes(is_head, &self.settings.headers, self.header_case)).await;
+        last_words(wire, &refusal.bytes(is_head, &self.settings.headers, self.settings.header_case)).await;
     }
 
     async fn http2(&self, mut wire: Transport, end: Connection) {
@@ -383,7 +364,8 @@ where
                 Ok(more) => seen += more,
             }
         }
-        let bytes = Refusal::Overloaded.bytes(head.starts_with(b"HEAD "), &self.settings.headers, self.header_case);
+        let bytes =
+            Refusal::Overloaded.bytes(head.starts_with(b"HEAD "), &self.settings.headers, self.settings.header_case);
         last_words(wire, &bytes).await;
     }
 

@@ -197,7 +197,7 @@ where
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let handler = move |request| handle(front.clone(), request);
-    cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), None, handler));
+    cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), server::Settings::default(), handler));
     (address, registry)
 }
 

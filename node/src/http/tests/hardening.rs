@@ -24,7 +24,7 @@ async fn limited(limits: Limits) -> Cluster {
     cluster.nodes.push(listener.local_addr().unwrap());
     let settings = Listener { limits, ..Listener::default() };
     let handler = move |request| front.clone().handle(request);
-    cluster.lifecycle.spawn(server::serve_with(listener, cluster.lifecycle.clone(), settings, handler));
+    cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), settings, handler));
     cluster
 }
 

@@ -23,7 +23,7 @@ async fn beside_with(cluster: &mut Cluster, settings: Settings, change: impl FnO
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     cluster.nodes.insert(0, listener.local_addr().unwrap());
     let handler = move |request| front.clone().handle(request);
-    cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), None, handler));
+    cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), server::Settings::default(), handler));
 }
 
 /// Every kind of write to an existing image: method, path, and the expected `Allow` header.
@@ -180,7 +180,7 @@ async fn ops(metrics_path: Option<&str>) -> (Cluster, Health) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     cluster.nodes.push(listener.local_addr().unwrap());
     let handler = move |request| pages.clone().handle(request);
-    cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), None, handler));
+    cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), server::Settings::default(), handler));
     (cluster, health)
 }
 

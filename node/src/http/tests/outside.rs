@@ -41,7 +41,7 @@ pub(super) async fn noted(keys: &str, access: Access, access_log: AccessLog) -> 
         }
         config::Net::Unix => tokio::net::UnixListener::bind(&http.addr).unwrap().into(),
     };
-    cluster.lifecycle.spawn(server::serve_with(listener, cluster.lifecycle.clone(), settings, handler));
+    cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), settings, handler));
     cluster
 }
 

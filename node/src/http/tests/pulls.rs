@@ -111,7 +111,7 @@ async fn without_a_leader_reads_by_digest_go_on_for_a_while() {
         let mut other = Cluster::of(0).await;
         other.nodes.push(listener.local_addr().unwrap());
         let handler = move |request| front.clone().handle(request);
-        other.lifecycle.spawn(server::serve(listener, other.lifecycle.clone(), None, handler));
+        other.lifecycle.spawn(server::serve(listener, other.lifecycle.clone(), server::Settings::default(), handler));
 
         let manifest = other.get(&format!("/v2/a/manifests/{digest}")).await.expect(status);
         let blob = other.get(&format!("/v2/a/blobs/{}", digest_of(b"layer"))).await.expect(status);

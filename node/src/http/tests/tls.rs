@@ -59,7 +59,7 @@ pub(super) async fn serving(acceptor: Acceptor, roots: rustls::RootCertStore) ->
     cluster.nodes.push(listener.local_addr().unwrap());
     let settings = Listener { tls: Some(acceptor), ..Listener::default() };
     let handler = move |request| front.clone().handle(request);
-    cluster.lifecycle.spawn(server::serve_with(listener, cluster.lifecycle.clone(), settings, handler));
+    cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), settings, handler));
     Secure { cluster, roots: Arc::new(roots) }
 }
 

@@ -43,8 +43,10 @@ async fn reads(node: &Node, result: &str) -> u64 {
     node.metric(&format!("flotilla_blobcache_reads_total{{result=\"{result}\"}}")).await as u64
 }
 
-fn files(node: &Node) -> Vec<PathBuf> {
-    fs::read_dir(node.data.join("blobcache")).into_iter().flatten().map(|entry| entry.unwrap().path()).collect()
+/// The files of the blob cache, without the one that has its position in the feed of removed blobs.
+pub fn files(node: &Node) -> Vec<PathBuf> {
+    let entries = fs::read_dir(node.data.join("blobcache")).into_iter().flatten();
+    entries.map(|entry| entry.unwrap().path()).filter(|path| !path.ends_with("removals")).collect()
 }
 
 #[tokio::test]

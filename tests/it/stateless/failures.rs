@@ -111,7 +111,7 @@ async fn wrong_peers_and_damaged_copies_cause_no_wrong_byte() {
     fs::remove_dir_all(&node.data).unwrap();
     wait_for("new copies", PATIENCE, || async {
         pull(node, &blob).await;
-        (fs::read_dir(node.data.join("blobcache")).ok()?.count() == 24).then_some(())
+        (crate::hot::files(node).len() == 24).then_some(())
     })
     .await;
 }

@@ -2,11 +2,14 @@
 
 use super::{Error, Table, View, damaged, decode, key, prefix_end};
 use flotilla_proto::{
-    metadata::{PURGE_PLANS_LEVEL, WORK_MAX},
+    metadata::PURGE_PLANS_LEVEL,
     oci::Digest,
     wire::metadata::{self as wire, removed::Content},
 };
 use std::fmt;
+
+/// Number of records in a page. Stateless nodes ask for pages without a login, so each must be cheap.
+const PAGE: usize = 100;
 
 /// A position in the feed. A restore starts a new cluster, whose numbers may repeat those of the old one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +55,7 @@ impl View {
         let Some(after) = after.filter(|after| after.cluster_id == store.cluster_id) else { return Ok(after_gap()) };
 
         // A reader can be ahead of this node if it has asked another one before.
-        let records = self.removed_after(after.number, WORK_MAX)?;
+        let records = self.removed_after(after.number, PAGE)?;
         if after.number < cluster.removed && records.first().is_none_or(|(number, _)| *number != after.number + 1) {
             return Ok(after_gap());
         }

@@ -81,10 +81,7 @@ impl Progress {
     /// Reports the state of a verification.
     pub fn verification(&self, seen: &Verification) {
         match seen.phase.as_str() {
-            // An older node does not tell the size of all blobs.
-            "blobs" if seen.hash && seen.bytes_all > 0 => {
-                self.set("reading blobs", Done::Bytes(seen.bytes, seen.bytes_all))
-            }
+            "blobs" if seen.hash => self.set("reading blobs", Done::Bytes(seen.bytes, seen.bytes_all)),
             "blobs" => self.set("looking for blobs", Done::Items(seen.blobs, seen.blobs_all, "blob")),
             "store" => self.set("listing the store", Done::Items(seen.keys, 0, "object")),
             "backups" => self.set("reading the metadata backups", Done::Unknown),

@@ -14,7 +14,7 @@ use crate::{
 use flotilla_client::words::{count, duration};
 use flotilla_proto::{
     admin::running::{Accepted, IMAGES_MAX, Report, SOURCES_MAX},
-    metadata::{HOUR_MS, REMOVAL_LEVEL, WORK_MAX},
+    metadata::{HOUR_MS, WORK_MAX},
     oci::{Digest, Reference, RepositoryName},
     wire::metadata as wire,
 };
@@ -143,9 +143,6 @@ impl<'a> RunningImages<'a> {
         let cluster = view.cluster()?;
         let before = view.running_source(source)?;
         let obstacle = match &before {
-            _ if cluster.feature_level < REMOVAL_LEVEL => {
-                Some("reports need feature level 5: run flotillactl cluster upgrade".to_owned())
-            }
             Some(before) => (before.by != by).then(|| {
                 format!(
                     "another account reports {source}: choose another name, and then let an operator forget this one"

@@ -316,13 +316,11 @@ pub struct CompareResponse {
     /// True if `is_fit` is false only because this node is about to stop, or lacks the blob store.
     #[prost(bool, tag = "24")]
     pub is_leaving: bool,
-    /// All problems of this node; `problem` is the text of the first. Versions up to 0.2.0 send only that.
+    /// All problems of this node; `problem` is the text of the first.
     #[prost(message, repeated, tag = "25")]
     pub problems: ::prost::alloc::vec::Vec<Problem>,
-    /// Absent in versions up to 0.2.0.
     #[prost(message, optional, tag = "26")]
     pub settings: ::core::option::Option<Settings>,
-    /// Absent in versions up to 0.2.0.
     #[prost(message, optional, tag = "27")]
     pub store: ::core::option::Option<StoreState>,
     /// ID in the marker of this node's second store; 0 if it has none, or has not read it.
@@ -616,9 +614,6 @@ pub struct Beacon {
     /// The committed one.
     #[prost(message, optional, tag = "1")]
     pub membership: ::core::option::Option<StoredMembership>,
-    /// True if a voter has a version that writes no beacons.
-    #[prost(bool, tag = "2")]
-    pub has_old_voter: bool,
     /// Absent if the state has no records about access, and false if it has only robots or logins.
     #[prost(bool, optional, tag = "3")]
     pub has_policy: ::core::option::Option<bool>,

@@ -81,7 +81,7 @@ pub struct Survey {
     pub used: ::prost::alloc::vec::Vec<super::metadata::RunningImage>,
     #[prost(bytes = "bytes", tag = "4")]
     pub access_hash: ::prost::bytes::Bytes,
-    /// of `AccessCopy.accounts`; earlier releases have none
+    /// of `AccessCopy.accounts`
     #[prost(bytes = "bytes", tag = "5")]
     pub accounts_hash: ::prost::bytes::Bytes,
     /// set by a replica that cannot use its blob store
@@ -231,7 +231,7 @@ pub struct ScanCopy {
 pub struct GetAccess {
     #[prost(string, tag = "1")]
     pub account: ::prost::alloc::string::String,
-    /// the sender is of a version that supports feature level 7
+    /// the sender is of a version that supports feature level 7; an older one is refused
     #[prost(bool, tag = "2")]
     pub knows_level_7: bool,
 }
@@ -254,13 +254,12 @@ pub struct AccessCopy {
     /// Each site also binds names at its own logins. So these are merged, and are no part of `Survey.access_hash`.
     #[prost(message, repeated, tag = "8")]
     pub accounts: ::prost::alloc::vec::Vec<BoundNames>,
-    /// Only the blocks and the names are added. The rest is the receiver's own state, because earlier releases replace all of it.
+    /// Only the blocks and the names are added. The rest is the receiver's own state.
     #[prost(bool, tag = "9")]
     pub only_adds: bool,
-    /// from feature level 7 on
     #[prost(message, repeated, tag = "10")]
     pub users: ::prost::alloc::vec::Vec<NamedUser>,
-    /// the site has that feature level; no part of `Survey.access_hash`
+    /// the site has that feature level, or nothing is copied; no part of `Survey.access_hash`
     #[prost(bool, tag = "11")]
     pub has_level_7: bool,
 }

@@ -363,9 +363,6 @@ pub struct Deletion {
     pub images: Vec<Doomed>,
     pub freed: u64,
     pub freed_at: Option<Time>,
-    /// True if the tags of cosign go, too.
-    #[serde(skip)]
-    pub takes_signatures: bool,
     pub until: Time,
 }
 

@@ -70,16 +70,7 @@ impl TagSet {
     }
 }
 
-impl KeepRules {
-    /// True if a rule excludes repositories, or has `?` or a class. Nodes below feature level 7 would misread it.
-    pub fn has_extended_patterns(&self) -> bool {
-        let mut sets = self.immutable.iter().chain(self.retention.iter().flat_map(|rule| &rule.set));
-        sets.any(|set| {
-            let mut patterns = set.repositories.iter().chain(&set.tags).chain(&set.except);
-            !set.except_repositories.is_empty() || patterns.any(|pattern| has_classes(pattern))
-        })
-    }
-}
+impl KeepRules {}
 
 /// `text` is one byte, or a run of stars.
 fn plain_token(text: &[u8]) -> Token {

@@ -22,7 +22,7 @@ pub mod state;
 
 use anyhow::Context as _;
 use async_trait::async_trait;
-use flotilla_proto::metadata::{HARBOR_WEBHOOKS_LEVEL, WEB_LEVEL, changes::Change};
+use flotilla_proto::metadata::changes::Change;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -220,10 +220,9 @@ impl dyn MetadataStore {
             return Ok(Some(request.clone()));
         }
 
-        let keeps_actor = terms.keeps_actor && cluster.feature_level >= WEB_LEVEL;
+        let keeps_actor = terms.keeps_actor;
         // The events of webhooks name the registry as the client has addressed it.
-        let keeps_url = cluster.feature_level >= HARBOR_WEBHOOKS_LEVEL
-            && cluster.namespaces.is_some_and(|totals| totals.webhooks > 0);
+        let keeps_url = cluster.namespaces.is_some_and(|totals| totals.webhooks > 0);
         let reduced = RequestInfo {
             actor: request.actor.clone().filter(|_| keeps_actor),
             url: if keeps_url { request.url.clone() } else { String::new() },

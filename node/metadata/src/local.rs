@@ -4,7 +4,7 @@ use super::state::{MemoryTables, apply};
 use super::{Command, Error, MetadataStore, Outcome, RequestInfo, View};
 use async_trait::async_trait;
 use bytes::Bytes;
-use flotilla_proto::metadata::{TICK_MAX_MS, batch_of, operation};
+use flotilla_proto::metadata::{MINIMUM_LEVEL, TICK_MAX_MS, batch_of, operation};
 use flotilla_proto::wire::metadata as wire;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
@@ -25,9 +25,17 @@ struct Inner {
 }
 
 impl LocalStore {
-    /// An empty store.
+    /// An empty store at the lowest feature level at which nodes serve. The default is at the start of a log.
     pub fn new() -> Self {
-        Self::default()
+        Self::at_level(MINIMUM_LEVEL)
+    }
+
+    /// An empty store at this feature level. Below the minimum, it is for writing the data of earlier releases.
+    #[expect(clippy::expect_used, reason = "only tests use this store")]
+    pub fn at_level(level: u32) -> Self {
+        let store = Self::default();
+        store.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).expect("the level is known");
+        store
     }
 
     /// Applies a command under a new request id.

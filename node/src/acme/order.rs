@@ -15,7 +15,7 @@ use crate::{
 };
 use anyhow::{Context as _, anyhow, bail, ensure};
 use async_trait::async_trait;
-use flotilla_proto::{admin::Refused, metadata::ACME_LEVEL, wire::metadata as wire};
+use flotilla_proto::{admin::Refused, wire::metadata as wire};
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, NewAccount, NewOrder, Order, OrderStatus,
     RetryPolicy,
@@ -70,15 +70,12 @@ impl Worker for Orders {
     const NAME: &'static str = "certificate_orders";
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
-        let (level, (version, acme)) = {
-            let view = self.metadata.view()?;
-            (view.cluster()?.feature_level, view.acme()?)
-        };
+        let (version, acme) = self.metadata.view()?.acme()?;
         let advised = match acme.certificate.as_ref().filter(|issued| issued.directory == self.wanted.directory) {
             Some(certificate) => stop.run_until_cancelled(self.advice.renewal_time(certificate)).await.flatten(),
             None => None,
         };
-        if level < ACME_LEVEL || !plan::is_due(&acme, &self.wanted, advised, clock::wall_ms()) {
+        if !plan::is_due(&acme, &self.wanted, advised, clock::wall_ms()) {
             return Ok(Report::default());
         }
         let mut attempt = Attempt {

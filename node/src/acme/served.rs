@@ -9,7 +9,7 @@ use crate::{
     workers::{Report, Scope, Worker},
 };
 use async_trait::async_trait;
-use flotilla_proto::{metadata::ACME_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 use parking_lot::Mutex;
 use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
@@ -83,9 +83,7 @@ impl Follower {
             return Ok(None);
         }
         let hosts = self.wanted.hosts.join(", ");
-        Ok(if self.metadata.view()?.cluster()?.feature_level < ACME_LEVEL {
-            Some(format!("the cluster cannot order a certificate for {hosts} yet: run flotillactl cluster upgrade"))
-        } else if !acme.failure.is_empty() {
+        Ok(if !acme.failure.is_empty() {
             let next = clock::rfc3339(acme.next_wall);
             let has_expired =
                 acme.certificate.as_ref().and_then(validity).is_some_and(|time| time.end < clock::wall_ms());

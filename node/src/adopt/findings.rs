@@ -1,7 +1,7 @@
 //! The findings of a pass, and their stored form.
 //!
-//! Feature level 4 has no fields for the kind of a finding or for the hash of all. So the kind is a prefix of the text, and the
-//! [`Summary`] is a last finding. An older version shows both as text.
+//! The record has no fields for the kind of a finding or for the hash of all. So the kind is a prefix of the text, and the
+//! [`Summary`] is a last finding.
 
 use crate::frozen_text::released::{ADOPTION_CHANGED_HERE, ADOPTION_CONFLICT};
 use flotilla_proto::{
@@ -132,5 +132,5 @@ fn finding(wire::AdoptionFinding { name, problem, is_left, tags }: wire::Adoptio
         _ if is_left => (Kind::Left, problem),
         _ => (Kind::Note, problem),
     };
-    Finding { name, problem, is_left, kind: Some(kind), tags }
+    Finding { name, problem, is_left, kind, tags }
 }

@@ -16,6 +16,7 @@ use crate::{
 };
 use flotilla_client::progress::Progress;
 use flotilla_proto::{
+    admin::adoption::{Adoption, CommitAdoption},
     admin::{adoption::Report, keeping::Rollback},
     metadata::FEATURE_LEVEL,
     oci::Digest,
@@ -42,10 +43,14 @@ struct World {
 
 impl World {
     async fn new() -> Self {
-        Self::with(FEATURE_LEVEL, Settings::default()).await
+        Self::with(Settings::default()).await
     }
 
-    async fn with(level: u32, of_registry: Settings) -> Self {
+    async fn commit(&self, hash: Option<&str>, accept_loss: bool) -> anyhow::Result<Adoption> {
+        self.desk.commit_adoption(CommitAdoption { accept: hash.map(str::to_owned), accept_loss }).await
+    }
+
+    async fn with(of_registry: Settings) -> Self {
         let (dir, metadata) = (tempfile::tempdir().unwrap(), Arc::new(LocalStore::new()));
         let metrics = blobstore::Metrics::register(&mut Default::default(), "filesystem");
         let store = Arc::new(Filesystem::open(dir.path().to_owned(), Lifecycle::new(), metrics).await.unwrap());
@@ -56,7 +61,7 @@ impl World {
                 incarnation: "i".into(),
                 token: "t".into(),
             }),
-            Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level }),
+            Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: FEATURE_LEVEL }),
             Command::ConfigureEvents(wire::ConfigureEvents { settings, endpoints: Vec::new() }),
             Command::SteerAdoption(wire::SteerAdoption { step: Some(Step::Begin(false)) }),
         ] {
@@ -218,7 +223,7 @@ async fn a_later_pass_takes_what_has_changed_there_and_leaves_what_has_changed_h
         world.pull("app", "deleted").await.is_some()
             && lines.iter().any(|line| line.contains("2 adopted tags and manifests are gone"))
     );
-    assert!(world.desk.commit_adoption(false).await.unwrap_err().to_string().contains("has adopted 6 changes"));
+    assert!(world.commit(None, false).await.unwrap_err().to_string().contains("has adopted 6 changes"));
     let report = world.pass(true).await;
     let mut named: Vec<_> = report.findings.iter().map(|finding| finding.name.as_str()).collect();
     named.sort_unstable();
@@ -248,7 +253,7 @@ async fn a_later_pass_takes_what_has_changed_there_and_leaves_what_has_changed_h
     assert_eq!(world.pull("app", "again").await, Some(removed));
     world.remove("");
     assert_eq!((world.pass(true).await.changed, world.pull("app", "same").await), (0, Some(same)));
-    assert!(world.desk.commit_adoption(false).await.unwrap().committed);
+    assert!(world.commit(None, false).await.unwrap().committed);
     assert!(world.desk.run_adoption(true).await.is_err());
     world.metadata.advance(Duration::from_secs(1)).unwrap();
     assert_eq!(world.metadata.view().unwrap().adopted_between("", None, 9).unwrap(), [""; 0]);

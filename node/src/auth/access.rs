@@ -13,10 +13,7 @@ use super::{
 use crate::metadata::{MetadataStore, View};
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
-use flotilla_proto::{
-    metadata::{FULL_ACCESS_LEVELS, V2_TOKEN_LEVEL},
-    wire::metadata as wire,
-};
+use flotilla_proto::{metadata::FULL_ACCESS_LEVELS, wire::metadata as wire};
 use std::{
     collections::BTreeSet,
     net::IpAddr,
@@ -39,12 +36,10 @@ const NO_LOGIN: NotVerified = NotVerified::Ended("authentication is required");
 const NEW_PASSWORD: NotVerified =
     NotVerified::Ended("the user has a new password, or was disabled or removed: log in again");
 
-/// Path of the cluster's own token service.
-pub const TOKEN_PATH: &str = "/auth/token";
-/// The same behind a proxy that passes only `/v2/`. Challenges name it when all nodes answer there.
-const V2_TOKEN_PATH: &str = "/v2/token";
+/// Path of the cluster's own token service. It also works behind a proxy that passes only `/v2/`.
+const TOKEN_PATH: &str = "/v2/token";
 /// All its paths. Some clients, like pixi, always ask `/token`.
-pub(crate) const TOKEN_PATHS: [&str; 3] = [TOKEN_PATH, V2_TOKEN_PATH, "/token"];
+pub(crate) const TOKEN_PATHS: [&str; 3] = [TOKEN_PATH, "/auth/token", "/token"];
 
 /// Authentication methods and the policy. Several methods may be enabled at once.
 pub struct Access {
@@ -69,7 +64,6 @@ pub struct Access {
 struct Own {
     issuer: Arc<Issuer>,
     tokens: Tokens,
-    tokens_below_v2: Tokens,
     /// False if it only runs while the cluster's policy needs it.
     is_always_on: bool,
 }
@@ -225,13 +219,13 @@ impl Access {
     /// Adds the cluster's own token service, which answers at [`TOKEN_PATH`]. Unless it `is_always_on`, clients are only sent to
     /// it while the cluster's policy allows anonymous access: docker would not send its password otherwise.
     pub fn add_issuer(&self, issuer: Arc<Issuer>, is_always_on: bool) {
-        let [tokens, tokens_below_v2] = [TOKEN_PATH, V2_TOKEN_PATH].map(|path| Tokens {
+        let tokens = Tokens {
             verifier: issuer.clone(),
-            realm: Realm::Here(path.to_owned()),
+            realm: Realm::Here(TOKEN_PATH.to_owned()),
             service: issuer.service().to_owned(),
             signer: Signer::Cluster,
-        });
-        self.own.get_or_init(|| Own { issuer, tokens, tokens_below_v2, is_always_on });
+        };
+        self.own.get_or_init(|| Own { issuer, tokens, is_always_on });
     }
 
     /// The cluster's own token service, if it is enabled. It stays when the policy stops to need it, for pushes that have begun.
@@ -382,7 +376,7 @@ impl Access {
 
     /// The path of the cluster's token service, if clients are not sent to it now.
     pub(super) fn unused_token_path(&self) -> Option<&str> {
-        match &self.tokens_of(self.own.get()?).realm {
+        match &self.own.get()?.tokens.realm {
             Realm::Here(path) if !self.has_tokens() => Some(path),
             _ => None,
         }
@@ -557,10 +551,6 @@ impl Access {
     pub(super) async fn subject(&self, claims: &Claims) -> Result<Caller, NotVerified> {
         let Some(name) = &claims.subject else { return Ok(Caller::Anonymous) };
         let replicated = || self.replicated.as_ref().ok_or(NotVerified::Wrong);
-        let admit = |person: Person| {
-            self.people.life(&person.source)?;
-            self.admit(Arc::new(Person { name: name.to_string(), ..person })).map(Caller::Person)
-        };
         match claims.proof.clone() {
             // Such a token is for a user of the password file. It outlasts their import, which leaves `changed_wall` at 0, but no
             // new password after that.
@@ -575,10 +565,12 @@ impl Access {
             }
             Some(Proof::Robot { stamp }) => replicated()?.robots.resume(self, name, &stamp).await,
             Some(Proof::Login { id }) => replicated()?.logins.resume(&id).await,
-            Some(Proof::Person { source, groups }) => admit(Person { groups, source, ..Person::default() }),
             Some(Proof::Account { key, stamp, revision, source, groups }) => {
-                let asked = Asked { revision: Some(revision), mono: 0 };
-                admit(Person { groups, source, key, password_stamp: stamp, asked, ..Person::default() })
+                let asked = Asked { revision, mono: 0 };
+                self.people.life(&source)?;
+                let name = name.to_string();
+                let person = Person { name, groups, source, key, password_stamp: stamp, asked, ..Person::default() };
+                self.admit(Arc::new(person)).map(Caller::Person)
             }
             Some(Proof::Workload { source, groups }) => {
                 self.workloads.still_accepts(&source)?;
@@ -595,11 +587,7 @@ impl Access {
     pub(super) fn offered_tokens(&self) -> Option<&Tokens> {
         let is_needed = || matches!(self.stored(), Stored::Policy(policy) if policy.admits(&Caller::Anonymous));
         let own = self.own.get().filter(|own| own.is_always_on || is_needed() && !self.asks_nobody_to_log_in());
-        own.map(|own| self.tokens_of(own)).or(self.tokens.as_ref())
-    }
-
-    fn tokens_of<'a>(&self, own: &'a Own) -> &'a Tokens {
-        if self.login_facts().feature_level >= V2_TOKEN_LEVEL { &own.tokens_below_v2 } else { &own.tokens }
+        own.map(|own| &own.tokens).or(self.tokens.as_ref())
     }
 
     pub(super) fn login_facts(&self) -> LoginFacts {

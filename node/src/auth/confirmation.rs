@@ -3,11 +3,8 @@
 
 use super::records::Error;
 use flotilla_client::words::count;
-use flotilla_proto::admin::{access::Mistake, keeping::Removals};
-use flotilla_proto::{
-    metadata::{CONTENT_LEVEL, REMOVAL_LEVEL},
-    wire::metadata as wire,
-};
+use flotilla_proto::admin::keeping::Removals;
+use flotilla_proto::{metadata::CONTENT_LEVEL, wire::metadata as wire};
 
 pub(super) fn retention(policy: &wire::Policy) -> &[wire::RetentionRule] {
     policy.keep.as_ref().map_or(&[], |keep| &keep.retention)
@@ -19,15 +16,8 @@ pub(super) fn matches_digest_tags(next: &wire::Policy, in_force: &wire::Policy, 
     if retention(next) == retention(in_force) { in_force.retention_matches_digest_tags } else { level >= CONTENT_LEVEL }
 }
 
-/// Gives the next policy what it inherits from the one in force. Returns the mistake if the cluster cannot store it yet.
-pub(super) fn succeed(next: &mut wire::Policy, in_force: &wire::Policy, cluster: &wire::Cluster) -> Option<Mistake> {
-    if cluster.feature_level < REMOVAL_LEVEL {
-        return retention(next).iter().position(|rule| rule.untagged_ms > 0).map(|at| Mistake {
-            place: format!("retention rule {}", at + 1),
-            problem: format!("`untagged` needs feature level {REMOVAL_LEVEL}"),
-            fix: "upgrade all nodes, then run flotillactl cluster upgrade".to_owned(),
-        });
-    }
+/// Gives the next policy what it inherits from the one in force.
+pub(super) fn succeed(next: &mut wire::Policy, in_force: &wire::Policy, cluster: &wire::Cluster) {
     next.retention_matches_digest_tags = matches_digest_tags(next, in_force, cluster.feature_level);
     next.retention_version = next.version;
     if in_force.version > 0 && retention(next) == retention(in_force) {
@@ -35,10 +25,9 @@ pub(super) fn succeed(next: &mut wire::Policy, in_force: &wire::Policy, cluster:
             if in_force.retention_version > 0 { in_force.retention_version } else { in_force.version };
         next.confirmed = cluster.keeping.as_ref().is_some_and(|keeping| keeping.confirmed);
     }
-    None
 }
 
-/// Adds the confirmation that the removals of a policy need. Below feature level 5, it has no `retention_version`.
+/// Adds the confirmation that the removals of a policy need. A policy from below feature level 5 has no `retention_version`.
 pub(super) fn weigh(mut removals: Removals, next: &wire::Policy) -> Removals {
     let is_changed = next.retention_version == next.version;
     removals.needs_number |= is_changed && (removals.recently_pulled > 0 || !removals.emptied.is_empty());

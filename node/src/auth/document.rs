@@ -21,14 +21,7 @@ use super::{
 use crate::config::{YamlFix, read_yaml};
 use flotilla_client::text::visible;
 use flotilla_proto::{
-    admin::{
-        access::{Mistake, POLICY_BYTES_MAX},
-        namespaces::EACH_NAMESPACE,
-    },
-    metadata::{
-        ACCOUNTS_LEVEL, CONTACT_LEVEL, EXTENDED_PATTERNS_LEVEL, IMAGE_COUNTS_LEVEL, OWNERSHIP_LEVEL,
-        SIGNER_SOURCE_LEVEL,
-    },
+    admin::access::{Mistake, POLICY_BYTES_MAX},
     wire::metadata as wire,
 };
 use prost::Message as _;
@@ -98,14 +91,6 @@ pub(super) fn line(wire::PolicyRule { repositories, users, rights, tags, except 
 /// The trust rules in a document; `None` if it has mistakes.
 pub fn trust_rules(text: &str) -> Option<wire::TrustRules> {
     Some(Document::read(text).ok()?.trust)
-}
-
-fn too_new(place: &str, feature: &str, level: u32) -> Mistake {
-    Mistake {
-        place: place.to_owned(),
-        problem: format!("{feature} needs feature level {level}"),
-        fix: "upgrade all nodes, then run flotillactl cluster upgrade".to_owned(),
-    }
 }
 
 fn gives(rule: &wire::PolicyRule, right: Right) -> bool {
@@ -213,51 +198,6 @@ impl Document {
             contact: record.contact,
             namespace: None,
         }
-    }
-
-    /// The first part that nodes below feature level 5 would not understand.
-    pub(super) fn needs_level_5(&self) -> Option<Mistake> {
-        let (place, feature) = if self.secret_life_ms > 0 {
-            ("robots", "`maxlife`")
-        } else if owners::lines(self).next().is_some() {
-            ("the file", "each of `admins`, `auditors` and `owners`")
-        } else if self.rules.iter().any(|rule| gives(rule, Right::Own)) {
-            ("rules", "the right `own`")
-        } else if !self.rates.is_empty() {
-            ("rates", "a rate")
-        } else if self.groups.iter().flat_map(|group| &group.members).any(|member| member.starts_with('@')) {
-            ("groups", "a group in a group")
-        } else if self.rules.iter().flat_map(|rule| &rule.users).any(|user| user.ends_with("/**")) {
-            ("rules", "`/**` in `users`")
-        } else {
-            trust::needs_reports(&self.trust)?
-        };
-        Some(too_new(place, feature, ACCOUNTS_LEVEL))
-    }
-
-    /// The same for feature level 6.
-    pub(super) fn needs_level_6(&self) -> Option<Mistake> {
-        if self.keep.retention.iter().any(|rule| rule.counts.is_some()) {
-            return Some(too_new(
-                "retention",
-                "each of `lastimages`, `lastpulled` and `wholeimages`",
-                IMAGE_COUNTS_LEVEL,
-            ));
-        }
-        if crate::trust::names_a_source(&self.trust) {
-            return Some(too_new("keys", "each of `repository` and `ref`", SIGNER_SOURCE_LEVEL));
-        }
-        if !self.contact.is_empty() {
-            return Some(too_new("contact", "a contact", CONTACT_LEVEL));
-        }
-        let has_default_quota = self.keep.quotas.iter().any(|quota| quota.namespace == EACH_NAMESPACE);
-        has_default_quota.then(|| too_new("quotas", "a default quota", OWNERSHIP_LEVEL))
-    }
-
-    /// The same for feature level 7.
-    pub(super) fn needs_level_7(&self) -> Option<Mistake> {
-        let feature = "each of `exceptrepositories`, `?` and character classes";
-        self.keep.has_extended_patterns().then(|| too_new("the file", feature, EXTENDED_PATTERNS_LEVEL))
     }
 
     /// The record of this document as `version`. Its text is `written` with that version, unless its layout does not allow that.

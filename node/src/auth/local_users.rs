@@ -148,7 +148,7 @@ impl LocalUsers {
 
     /// Returns the number of changes that no concurrent request has overtaken.
     pub(super) async fn apply_all(&self, changes: Vec<wire::UserChange>) -> Result<u64, Error> {
-        let skips_lookalikes = self.0.records.ensure_level(SAFE_ACCESS_LEVEL).is_ok();
+        let skips_lookalikes = self.0.records.has_level(SAFE_ACCESS_LEVEL)?;
         self.0.records.change(wire::SetUsers { changes, skips_lookalikes }).await
     }
 }

@@ -106,9 +106,9 @@ impl Logins {
     }
 }
 
-/// Reads `id.expiry.stamp.generation`. Older versions write no generation.
+/// Reads `id.expiry.stamp.generation`.
 fn parse(login: &Resource) -> Option<(wire::EndLogin, &str, u64)> {
     let mut fields = login.name.split('.');
     let (login_id, until_mono) = (hex::decode(fields.next()?).ok()?.into(), fields.next()?.parse().ok()?);
-    Some((wire::EndLogin { login_id, until_mono }, fields.next()?, fields.next().unwrap_or("0").parse().ok()?))
+    Some((wire::EndLogin { login_id, until_mono }, fields.next()?, fields.next()?.parse().ok()?))
 }

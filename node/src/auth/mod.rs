@@ -51,7 +51,7 @@ mod users;
 mod workloads;
 
 pub(crate) use access::TOKEN_PATHS;
-pub use access::{Access, NotVerified, Passwords, Signer, TOKEN_PATH, Tokens, Verify};
+pub use access::{Access, NotVerified, Passwords, Signer, Tokens, Verify};
 pub(crate) use block_tickets::BlockTickets;
 pub use caller::Caller;
 pub use challenge::Realm;

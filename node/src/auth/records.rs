@@ -222,13 +222,8 @@ impl Records {
         spawn_blocking(move || read(&view)).await.map_err(|error| metadata::Error::Unexpected(error.to_string()))?
     }
 
-    /// Fails if the cluster is below this feature level.
-    pub(super) fn ensure_level(&self, level: u32) -> Result<(), Error> {
-        if self.metadata.view()?.cluster()?.feature_level < level {
-            let next = "upgrade all nodes, then run flotillactl cluster upgrade";
-            return Err(Error::Conflict(format!("the cluster cannot store this yet: {next}")));
-        }
-        Ok(())
+    pub(super) fn has_level(&self, level: u32) -> Result<bool, Error> {
+        Ok(self.metadata.view()?.cluster()?.feature_level >= level)
     }
 
     /// Fails at a standby that gets its access from the home. A change here would hold up that copy, and so the home's revocations.
@@ -263,7 +258,6 @@ impl Records {
         actor: Option<wire::Actor>,
         change: C,
     ) -> Result<u64, Error> {
-        self.ensure_level(C::ROW.level)?;
         let request = actor.map(|actor| wire::RequestInfo { actor: Some(actor), ..Default::default() });
         let count = self.metadata.change_with(change, Terms::by(request.as_ref())).await?.count;
         self.look();

@@ -36,7 +36,6 @@ use flotilla_proto::{
         namespaces::namespace_of,
     },
     browse::Time,
-    metadata::{ACCOUNTS_LEVEL, EXTENDED_PATTERNS_LEVEL, OWNERSHIP_LEVEL},
     wire::metadata as wire,
 };
 use std::sync::Arc;
@@ -156,22 +155,10 @@ impl Steward<'_> {
             }
         };
         let warnings = self.warnings(&document).await?;
-        let too_new = document.needs_level_5();
-        let needs_level_6 = document.needs_level_6();
-        let needs_level_7 = document.needs_level_7();
         let (mut plan, mut record) = compare(&in_force, document, text);
         let login_changes = self.access.login_changes(&in_force, &record).into_iter().map(Warning::Other);
         plan.warnings = login_changes.chain(warnings).collect();
         let cluster = self.records.metadata.view()?.cluster()?;
-        if cluster.feature_level < ACCOUNTS_LEVEL {
-            plan.mistakes.extend(too_new);
-        }
-        if cluster.feature_level < OWNERSHIP_LEVEL {
-            plan.mistakes.extend(needs_level_6);
-        }
-        if cluster.feature_level < EXTENDED_PATTERNS_LEVEL {
-            plan.mistakes.extend(needs_level_7);
-        }
 
         let suspensions = self.plan_suspensions(record.clone()).await?;
         record.suspensions = suspensions.suspensions;
@@ -179,7 +166,7 @@ impl Steward<'_> {
         plan.warnings.extend(suspensions.warnings);
 
         plan.warnings.extend(self.robot_warnings(in_force.clone(), record.clone()).await?);
-        plan.mistakes.extend(succeed(&mut record, &in_force, &cluster));
+        succeed(&mut record, &in_force, &cluster);
         let has_auth = self.access.has_users();
         plan.mistakes.extend(open_rules::check_successor(&mut record, &in_force, has_auth, cluster.feature_level));
         plan.is_new &= plan.mistakes.is_empty();

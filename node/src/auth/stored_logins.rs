@@ -14,7 +14,7 @@ use bytes::Bytes;
 use flotilla_proto::{
     admin::access::{self, LoginKind as Kind},
     browse::Time,
-    metadata::{ACCOUNTS_LEVEL, HOUR_MS, LOGINS_MAX, SHARED_LOGINS_MAX, WORK_MAX},
+    metadata::{HOUR_MS, LOGINS_MAX, SHARED_LOGINS_MAX, WORK_MAX},
     wire::metadata::{self as wire, LoginKind},
 };
 use std::{sync::Arc, time::Duration};
@@ -88,10 +88,6 @@ impl StoredLogins {
                 "there are {SHARED_LOGINS_MAX} logins already, and the remaining capacity is reserved for human users"
             ))
         };
-        // A cluster below feature level 5 would take the login.
-        if self.count()? >= SHARED_LOGINS_MAX && !self.records.metadata.view()?.has_accounts()? {
-            return Err(full());
-        }
         self.begin(random_id(), Duration::from_millis(LIFE_MS), wire::BeginLogin { login, ..Default::default() })
             .await?
             .ok_or_else(full)
@@ -104,7 +100,6 @@ impl StoredLogins {
 
     /// Records a short login with which a person can also manage robots.
     pub(crate) async fn begin_for_api(&self, person: &Person) -> Result<Begun, Error> {
-        self.records.ensure_level(ACCOUNTS_LEVEL)?;
         self.begin_for(person, Purpose::Api).await
     }
 
@@ -129,26 +124,16 @@ impl StoredLogins {
         let confirmed_mono =
             if person.login.is_some() { person.asked.mono } else { self.records.metadata.view()?.mono()? };
         let verified = wire::Person { account: person.password_stamp.clone(), confirmed_mono, ..Default::default() };
-        loop {
-            let had_accounts = self.records.metadata.view()?.has_accounts()?;
-            let mut command =
-                wire::BeginLogin { login: Some(login.clone()), person: Some(verified.clone()), ..Default::default() };
-            if had_accounts {
-                if person.login.is_none() {
-                    self.records.register(person, callback.is_some()).await?;
-                }
-                command.account_key.clone_from(&person.key);
-            } else {
-                let Person { groups, source, lookup, .. } = person.clone();
-                command.person = Some(wire::Person { groups, source, lookup, ..verified.clone() });
-            }
-            if let Some(begun) = self.begin(callback.map_or_else(random_id, Callback::login), life, command).await? {
-                return Ok(begun);
-            }
-            // Otherwise the feature level was raised meanwhile, which happens only once.
-            if had_accounts == self.records.metadata.view()?.has_accounts()? {
-                return Err(self.explain_refusal(person, callback.is_some())?);
-            }
+        if person.login.is_none() {
+            self.records.register(person, callback.is_some()).await?;
+        }
+
+        let account_key = person.key.clone();
+        let command =
+            wire::BeginLogin { login: Some(login), person: Some(verified), account_key, ..Default::default() };
+        match self.begin(callback.map_or_else(random_id, Callback::login), life, command).await? {
+            Some(begun) => Ok(begun),
+            None => Err(self.explain_refusal(person, callback.is_some())?),
         }
     }
 
@@ -278,7 +263,7 @@ impl StoredLogins {
 
     /// Removes the records of ended logins if room is getting short. Returns their number.
     pub(crate) async fn make_room(&self) -> Result<u64, Error> {
-        if self.count()? < CROWDED || !self.records.metadata.view()?.has_accounts()? {
+        if self.count()? < CROWDED {
             return Ok(0);
         }
         let ended = self.records.scan(|view| {

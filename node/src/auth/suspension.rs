@@ -8,7 +8,7 @@ use super::rules::Rules;
 use crate::metadata::{self, View};
 use crate::{auth::plan::Change, warning::Warning};
 use flotilla_client::words::count;
-use flotilla_proto::{metadata::OWNERSHIP_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 use std::collections::BTreeMap;
 
 /// Number of former owners that a suspension remembers.
@@ -95,7 +95,6 @@ impl PolicyChange {
 /// Reads all documents and webhooks.
 pub(super) fn plan(view: &View, next: wire::Policy) -> Result<SuspensionPlan, metadata::Error> {
     let in_force = view.policy()?.unwrap_or_default();
-    let can_suspend = view.cluster()?.feature_level >= OWNERSHIP_LEVEL;
     let change = PolicyChange {
         suspended: in_force.suspensions.clone(),
         before: Rules::of_policy(in_force),
@@ -121,14 +120,14 @@ pub(super) fn plan(view: &View, next: wire::Policy) -> Result<SuspensionPlan, me
             Effect::Resumes => plan
                 .changes
                 .extend(affected.iter().map(|item| Change::adds(format!("namespace {namespace} resumes: {item}")))),
-            Effect::Suspends(suspension) if can_suspend => {
+            Effect::Suspends(suspension) => {
                 plan.changes.extend(
                     affected.iter().map(|item| Change::removes(format!("namespace {namespace} is suspended: {item}"))),
                 );
                 plan.suspensions.push(suspension);
                 newly_suspended += 1;
             }
-            Effect::LosesOwners(leaving) | Effect::Suspends(wire::Suspension { former_owners: leaving, .. }) => {
+            Effect::LosesOwners(leaving) => {
                 plan.warnings.push(
                     format!(
                         "the policy no longer gives the namespace {namespace} to {}, but this stays in force: {}",

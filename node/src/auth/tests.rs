@@ -3,14 +3,10 @@
 mod harbor;
 
 use super::{document::Document, robots::Manager, *};
-use crate::{
-    config::from_yaml,
-    metadata::{Command, local::LocalStore},
-};
+use crate::{config::from_yaml, metadata::local::LocalStore};
 use flotilla_proto::{
     admin::access::{CheckAccess, CreateRobot},
     metadata::FEATURE_LEVEL,
-    wire::metadata as wire,
 };
 use std::sync::Arc;
 
@@ -18,16 +14,14 @@ const FIRST: &str =
     "# Ours\ngroups: {team-pay: [ann]}\nrules:\n  - {repositories: '{t}/**', users: '@team-{t}', rights: push} # why\n";
 
 fn open_registry(level: u32) -> Access {
-    let metadata = Arc::new(LocalStore::new());
-    metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).unwrap();
+    let metadata = Arc::new(LocalStore::at_level(level));
     Access::open().with_state(metadata, None)
 }
 
 #[test]
 fn users_lose_the_full_access_of_an_earlier_release_only_with_the_feature_level() {
     for (level, has_access) in [(1, false), (7, true), (8, false)] {
-        let metadata = Arc::new(LocalStore::new());
-        metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).unwrap();
+        let metadata = Arc::new(LocalStore::at_level(level));
         let access = Access::new(Policy::authenticated(), None, None).with_users_who_need_rules(true);
         let policy = access.with_state(metadata, Some(1)).policy();
         assert_eq!(policy.admits(&Caller::User("ann".into())), has_access, "level {level}");
@@ -146,12 +140,6 @@ async fn a_robot_closes_a_node_whose_configuration_is_open_for_good() {
     assert!(!access.policy().admits(&Caller::Anonymous) && access.password_challenge().is_some());
 }
 
-#[tokio::test]
-async fn an_older_cluster_is_told_to_upgrade() {
-    let refused = open_registry(3).steward().unwrap().apply(FIRST, 0, None).await.unwrap_err();
-    assert!(refused.to_string().contains("flotillactl cluster upgrade"), "{refused}");
-}
-
 #[test]
 fn a_source_must_say_whose_jobs_it_accepts() {
     let (github, own) = ("https://token.actions.githubusercontent.com", "https://ci.example.com");
@@ -252,39 +240,13 @@ fn a_mistake_in_a_source_of_people_stops_the_start() {
 }
 
 #[tokio::test]
-async fn at_level_4_a_person_stays_as_long_as_their_last_login_and_a_late_review_changes_nothing() {
-    let yaml = "{storage: filesystem, auth: {ldap: {urls: 'ldap://localhost:1', userbase: a, outage: 60d}}}";
-    let (config, metadata) = (from_yaml(yaml, []).unwrap().config, Arc::new(LocalStore::new()));
-    metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: 4 })).unwrap();
-    let access = Access::open().with_people(People::open(&config).unwrap()).with_state(metadata.clone(), None);
-    let (logins, hours) = (access.logins().unwrap(), |count: u64| std::time::Duration::from_secs(count * 3600));
-    let ann = Person { name: "ldap:ann".to_owned(), source: "directory ldap".to_owned(), ..Person::default() };
-    metadata.advance(hours(1)).unwrap();
-    let (page, client) =
-        (logins.begin_for_page(&ann, None).await.unwrap(), logins.begin_for_client(&ann).await.unwrap());
-    let review = wire::Review { name: ann.name.clone(), standing: wire::Standing::Absent.into(), groups: None };
-    metadata.apply(Command::ReviewPeople(wire::ReviewPeople { mono: 0, reviews: vec![review] })).unwrap();
-    let stored = || access.records().unwrap().metadata.view().unwrap().person(&ann.name).unwrap();
-    for (step, page_works, client_works) in
-        [(7, true, true), (1, false, true), (30 * 24 - 9, false, true), (1, false, false)]
-    {
-        metadata.advance(hours(step)).unwrap();
-        let works = [logins.verify_cookie(&page.secret).await.is_ok(), logins.verify(&client.secret).await.is_ok()];
-        assert_eq!(works, [page_works, client_works]);
-        let count = usize::from(page_works) + usize::from(client_works);
-        assert_eq!(stored().map(|person| person.logins.len()), Some(count).filter(|count| *count > 0));
-    }
-}
-
-#[tokio::test]
-async fn exclusions_and_classes_need_level_7_and_only_work_in_rules_for_tags() {
+async fn exclusions_and_classes_only_work_in_rules_for_tags() {
     for rule in [
         "repositories: '**', exceptrepositories: a, tags: '*'",
         "repositories: 'a?', tags: '*'",
         "repositories: a, tags: '[0-9]'",
     ] {
         let text = format!("rules: []\nimmutable: [{{{rule}}}]");
-        open_registry(6).steward().unwrap().apply(&text, 0, None).await.unwrap_err();
         open_registry(7).steward().unwrap().apply(&text, 0, None).await.unwrap();
     }
 

@@ -112,7 +112,7 @@ impl Node {
     async fn blob(&self, lengths: &[u64]) -> Blob {
         let (mut segments, mut bytes) = (Vec::new(), Vec::new());
         for length in lengths {
-            let (key, mut object, mut sums) = (contract::key(), vec![0; *length as usize], Sums::new(u32::MAX));
+            let (key, mut object, mut sums) = (contract::key(), vec![0; *length as usize], Sums::default());
             rand::fill(&mut object[..]);
             contract::put(&*self.store, &key, &object).await;
             sums.update(&object);

@@ -6,7 +6,6 @@ use crate::clock;
 use crate::keeping::runs_in;
 use crate::metadata::{View, query::RepositoryId};
 use flotilla_proto::browse::{Deletion, Doomed, Time};
-use flotilla_proto::metadata::{REMOVAL_LEVEL, SIGNATURES_LEVEL};
 use flotilla_proto::oci::{Digest, Reference};
 use flotilla_proto::wire::metadata::GcMode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,13 +58,12 @@ impl Browser {
             let ((delays, gc), selected) = (view.gc()?, going.len());
             let freed = freed(view, id, &mut going, everything.is_some())?;
             let cluster = view.cluster()?;
-            let keeping = cluster.keeping.filter(|_| cluster.feature_level >= REMOVAL_LEVEL).unwrap_or_default();
+            let keeping = cluster.keeping.unwrap_or_default();
             let until = clock::wall_ms().saturating_add(delays.grace_ms.max(keeping.undo_ms));
             // The manifests of an index have a grace period of their own, before that of their blobs begins.
             let later = delays.delete_ms.saturating_add(if going.len() > selected { delays.grace_ms } else { 0 });
             let freed_at = (gc.mode() == GcMode::On).then_some(Time(until.saturating_add(later)));
-            let takes_signatures = cluster.feature_level >= SIGNATURES_LEVEL;
-            Ok(Deletion { images, freed, freed_at, takes_signatures, until: Time(until) })
+            Ok(Deletion { images, freed, freed_at, until: Time(until) })
         })
         .await
     }

@@ -1,4 +1,4 @@
-//! The block checksum below feature level 4. It misses some changes of two bits, but stored sums must stay readable.
+//! The block checksum of blobs that were pushed below feature level 4. It misses some changes of two bits, but stored sums must stay readable.
 
 use super::SUM;
 

@@ -7,13 +7,13 @@
 mod fletcher;
 mod renewal;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub(crate) use renewal::Renewal;
 
 use bytes::Bytes;
 use fletcher::Fletcher;
-use flotilla_proto::{metadata::CRC_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 use std::ops::Range;
 
 /// Size of a block in bytes; the last block of an object may be shorter.
@@ -21,7 +21,7 @@ pub(crate) const BLOCK: u64 = 1 << 20;
 /// Size of a checksum in bytes.
 const SUM: usize = 4;
 
-/// Checksum of the bytes of one block so far.
+/// Checksum of the bytes of one block so far, in the algorithm that the object was stored with.
 enum Sum {
     Crc(u32),
     Fletcher(Box<Fletcher>),
@@ -45,26 +45,22 @@ impl Sum {
 }
 
 /// Computes the checksum of each block of an object.
+#[derive(Default)]
 pub(crate) struct Sums {
     done: Vec<u8>,
-    block: Sum,
+    /// That of the current block so far.
+    crc: u32,
     length: u64,
 }
 
 impl Sums {
-    /// Checksums that all nodes of a cluster with this feature level can store.
-    pub(crate) fn new(feature_level: u32) -> Self {
-        let block = if feature_level >= CRC_LEVEL { Sum::Crc(0) } else { Sum::Fletcher(Box::default()) };
-        Self { done: Vec::new(), block, length: 0 }
-    }
-
     /// Adds the next bytes.
     pub(crate) fn update(&mut self, bytes: &[u8]) {
         for part in parts(self.length, bytes) {
-            self.block.update(part);
+            self.crc = crc32c::crc32c_append(self.crc, part);
             self.length += part.len() as u64;
             if self.length.is_multiple_of(BLOCK) {
-                self.done.extend(self.block.take());
+                self.done.extend(std::mem::take(&mut self.crc).to_be_bytes());
             }
         }
     }
@@ -72,13 +68,9 @@ impl Sums {
     /// Record of the object `key`, which has the added bytes.
     pub(crate) fn segment(mut self, key: String) -> wire::Segment {
         if !self.length.is_multiple_of(BLOCK) {
-            self.done.extend(self.block.take());
+            self.done.extend(std::mem::take(&mut self.crc).to_be_bytes());
         }
-        let segment = wire::Segment { key, length: self.length, ..wire::Segment::default() };
-        match self.block {
-            Sum::Crc(_) => wire::Segment { crcs: self.done.into(), ..segment },
-            Sum::Fletcher(_) => wire::Segment { blocks: self.done.into(), ..segment },
-        }
+        wire::Segment { key, length: self.length, crcs: self.done.into(), ..wire::Segment::default() }
     }
 }
 

@@ -1,9 +1,9 @@
 //! Gives CRCs to segments that have older checksums or none, while their blob is read to verify its digest.
 
 use super::Sums;
-use crate::metadata::{self, MetadataStore, View, query::Blob};
+use crate::metadata::{self, MetadataStore, query::Blob};
 use bytes::Bytes;
-use flotilla_proto::{metadata::CRC_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 use std::collections::VecDeque;
 
 /// Computes the CRCs that the segments of one blob lack.
@@ -16,12 +16,11 @@ pub(crate) struct Renewal {
 }
 
 impl Renewal {
-    /// Does nothing below [`CRC_LEVEL`]. `segments` are those of `blob`.
-    pub(crate) fn new(view: &View, blob: &Blob, segments: &[wire::Segment]) -> Result<Self, metadata::Error> {
-        let is_due =
-            segments.iter().any(|segment| segment.crcs.is_empty()) && view.cluster()?.feature_level >= CRC_LEVEL;
+    /// `segments` are those of `blob`.
+    pub(crate) fn new(blob: &Blob, segments: &[wire::Segment]) -> Self {
+        let is_due = segments.iter().any(|segment| segment.crcs.is_empty());
         let left = if is_due { (0..).zip(segments.iter().cloned()).collect() } else { VecDeque::new() };
-        Ok(Self { list: blob.segment_list.clone(), left, sums: Sums::new(CRC_LEVEL), done: Vec::new() })
+        Self { list: blob.segment_list.clone(), left, sums: Sums::default(), done: Vec::new() }
     }
 
     /// Adds the next bytes of the blob.
@@ -33,8 +32,7 @@ impl Renewal {
             if part.len() < missing {
                 return;
             }
-            let wire::Segment { key, crcs, .. } =
-                std::mem::replace(&mut self.sums, Sums::new(CRC_LEVEL)).segment(segment.key.clone());
+            let wire::Segment { key, crcs, .. } = std::mem::take(&mut self.sums).segment(segment.key.clone());
             if segment.crcs.is_empty() {
                 self.done.push(wire::SetChecksums { segment_list: self.list.clone(), number: *number, key, crcs });
             }

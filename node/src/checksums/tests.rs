@@ -1,12 +1,41 @@
 use super::*;
+use crate::metadata::{local::LocalStore, state::keys::Table};
 use proptest::prelude::*;
+use prost::Message as _;
 
-const LEVELS: [u32; 2] = [CRC_LEVEL - 1, CRC_LEVEL];
+#[derive(Clone, Copy)]
+enum Kind {
+    Fletcher,
+    Crc,
+}
 
-fn segment(level: u32, bytes: &[u8], part: usize) -> wire::Segment {
-    let mut sums = Sums::new(level);
-    bytes.chunks(part).for_each(|part| sums.update(part));
-    sums.segment(String::new())
+const KINDS: [Kind; 2] = [Kind::Fletcher, Kind::Crc];
+
+fn segment(kind: Kind, bytes: &[u8], part: usize) -> wire::Segment {
+    let Kind::Fletcher = kind else {
+        let mut sums = Sums::default();
+        bytes.chunks(part).for_each(|part| sums.update(part));
+        return sums.segment(String::new());
+    };
+
+    // As the releases below feature level 4 have stored it.
+    let sum = |block: &[u8]| {
+        let mut sum = Fletcher::default();
+        block.chunks(part).for_each(|part| sum.update(part));
+        sum.finish()
+    };
+    let blocks = Vec::from_iter(bytes.chunks(BLOCK as usize).flat_map(sum)).into();
+    wire::Segment { length: bytes.len() as u64, blocks, ..Default::default() }
+}
+
+/// Makes all stored objects look like those of the first release.
+pub(crate) fn remove_checksums(store: &LocalStore) {
+    store.corrupt(|tables| {
+        for (_, record) in tables.iter_mut().filter(|(key, _)| key[0] == Table::Segment as u8) {
+            let segment = wire::Segment::decode(record.as_slice()).unwrap();
+            *record = wire::Segment { crcs: Bytes::new(), ..segment }.encode_to_vec();
+        }
+    });
 }
 
 fn passes(segment: &wire::Segment, bytes: &[u8]) -> bool {
@@ -19,7 +48,7 @@ fn content(length: u64) -> Vec<u8> {
 
 #[test]
 fn stored_checksums_never_change() {
-    let [old, new] = LEVELS.map(|level| segment(level, b"123456789", 4));
+    let [old, new] = KINDS.map(|kind| segment(kind, b"123456789", 4));
     assert_eq!((hex::encode(old.blocks), old.crcs.len()), ("26a60076".to_owned(), 0));
     // The check value of CRC-32C.
     assert_eq!((hex::encode(new.crcs), new.blocks.len()), ("e3069283".to_owned(), 0));
@@ -28,10 +57,10 @@ fn stored_checksums_never_change() {
 #[test]
 fn a_checksum_tells_what_disks_do() {
     let bytes = content(20_000);
-    for level in LEVELS {
-        let good = segment(level, &bytes, usize::MAX);
+    for kind in KINDS {
+        let good = segment(kind, &bytes, usize::MAX);
         for part in [1, 7, 63, 64, 65, 4096] {
-            assert_eq!(segment(level, &bytes, part), good, "in parts of {part}");
+            assert_eq!(segment(kind, &bytes, part), good, "in parts of {part}");
         }
         let (mut swapped, mut empty) = (bytes.clone(), bytes.clone());
         swapped[..8192].rotate_left(4096);
@@ -45,13 +74,13 @@ fn the_two_bits_that_the_older_checksum_misses_are_found() {
     let (good, mut bad) = (content(4096), content(4096));
     bad[7] ^= 0x80;
     bad[135] ^= 0x80;
-    assert_eq!(LEVELS.map(|level| passes(&segment(level, &good, 100), &bad)), [true, false]);
+    assert_eq!(KINDS.map(|kind| passes(&segment(kind, &good, 100), &bad)), [true, false]);
 }
 
 #[test]
 fn up_to_four_flipped_bits_are_found() {
     let good = content(BLOCK + 5_000);
-    let (stored, bits) = (segment(CRC_LEVEL, &good, 70_001), good.len() * 8);
+    let (stored, bits) = (segment(Kind::Crc, &good, 70_001), good.len() * 8);
     let anywhere = prop::collection::btree_set(0..bits, 1..=4);
     // The same bit of words that are a multiple of 4 to 4,096 bytes apart.
     let aligned = (0..32_768_usize, 5..16_u32, prop::collection::btree_set(0..250_usize, 1..=4))
@@ -67,7 +96,7 @@ fn up_to_four_flipped_bits_are_found() {
 fn a_changed_byte_is_found_by_any_read_that_returns_it() {
     let length = 2 * BLOCK + 1000;
     let good = content(length);
-    for stored in LEVELS.map(|level| segment(level, &good, 70_001)) {
+    for stored in KINDS.map(|kind| segment(kind, &good, 70_001)) {
         assert_eq!(stored.blocks.len() + stored.crcs.len(), 3 * SUM);
         for changed in [0, BLOCK - 1, BLOCK, 2 * BLOCK + 999] {
             let mut bytes = good.clone();

@@ -43,7 +43,7 @@ pub async fn garbage_collect(config: &Config, collect: Collect) -> anyhow::Resul
         Err(admin::Error::Refused { text, .. }) => return Err(anyhow::anyhow!(text)),
         Err(other) => return Err(other.into()),
     };
-    // An older node may not answer. Then only the explanation is missing.
+    // If this fails, only the explanation is missing.
     let collection = node.ask(GetCollection {}).await.ok();
     let note = collection.and_then(|collection| waiting(&collection, &config.storage.driver));
     Ok(Output { report: report(&collected), note, breaker: collected.breaker })

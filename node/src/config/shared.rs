@@ -101,7 +101,7 @@ fn normal(name: &str, value: Value) -> Value {
                 map.into_iter().map(|(name, value)| (name.clone(), normal(&name, value))).collect();
             sorted.into_iter().collect()
         }
-        // Older releases hash `30d` as text. Converting it here would report a difference during every rolling upgrade.
+        // The previous release hashes `30d` as text. Converting it here would report a difference during every rolling upgrade.
         Value::String(ref text) if !is_go_duration(text) => value,
         Value::String(_) => Duration::parse(&value).map_or(value, |time| format!("{}ms", time.as_millis()).into()),
         Value::Bool(_) | Value::Number(_) => value.to_string().into(),

@@ -65,7 +65,6 @@ mod tests {
     use crate::metadata::{Command, MetadataStore, Outcome, RequestInfo, local::LocalStore};
     use crate::workers::{Report, Worker as _, settings::Replicated};
     use async_trait::async_trait;
-    use flotilla_proto::metadata::EVENTS_LEVEL;
     use std::sync::Arc;
     use tokio::time::sleep;
     use tokio_util::sync::CancellationToken;
@@ -114,23 +113,16 @@ mod tests {
         Replicated::new(metadata.clone(), EventSettings::new(wire::ConfigureEvents { settings, endpoints }))
     }
 
-    fn upgraded() -> Arc<LocalStore> {
-        let metadata = Arc::new(LocalStore::new());
-        let level = wire::RaiseFeatureLevel { level: EVENTS_LEVEL };
-        metadata.apply(Command::RaiseFeatureLevel(level)).unwrap();
-        metadata
-    }
-
     #[tokio::test]
     async fn events_that_were_never_on_cause_no_log_entry() {
-        let (metadata, stop) = (upgraded(), CancellationToken::new());
+        let (metadata, stop) = (Arc::new(LocalStore::new()), CancellationToken::new());
         assert_eq!(worker(&metadata, false, HOUR_MS, &[]).pass(&stop).await.unwrap(), Report::default());
         assert_eq!(metadata.view().unwrap().event_state().unwrap(), None);
     }
 
     #[tokio::test]
     async fn a_leader_with_an_older_configuration_keeps_a_new_endpoint() {
-        let (metadata, stop) = (upgraded(), CancellationToken::new());
+        let (metadata, stop) = (Arc::new(LocalStore::new()), CancellationToken::new());
         worker(&metadata, true, HOUR_MS, &["new"]).pass(&stop).await.unwrap();
         assert_eq!(worker(&metadata, false, HOUR_MS, &[]).pass(&stop).await.unwrap().done, 0);
         worker(&metadata, true, HOUR_MS, &["old"]).pass(&stop).await.unwrap();
@@ -139,7 +131,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_settings_of_the_leader_become_those_of_the_cluster() {
-        let (metadata, stop) = (upgraded(), CancellationToken::new());
+        let (metadata, stop) = (Arc::new(LocalStore::new()), CancellationToken::new());
         let steps: [(bool, u64, &[&str], u64); 7] = [
             (true, 1, &["b", "a"], 1),
             (true, 1, &["b", "a"], 0),
@@ -162,24 +154,16 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn older_nodes_get_no_command_that_they_do_not_know() {
-        let (metadata, stop) = (Arc::new(LocalStore::new()), CancellationToken::new());
-        let before = metadata.snapshot();
-        assert_eq!(worker(&metadata, true, HOUR_MS, &["a"]).pass(&stop).await.unwrap(), Report::default());
-        assert!(Arc::ptr_eq(&before, &metadata.snapshot()));
-    }
-
     #[tokio::test(start_paused = true)]
     async fn a_node_starts_although_its_settings_cannot_be_written() {
-        let metadata = Arc::new(Alone(upgraded()));
+        let metadata = Arc::new(Alone(Arc::new(LocalStore::new())));
         worker(&metadata, true, HOUR_MS, &[]).settle(&|| true, &CancellationToken::new()).await.unwrap();
         assert_eq!(metadata.view().unwrap().event_state().unwrap(), None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_node_does_not_wait_for_ever_for_a_leader_with_another_configuration() {
-        let (metadata, stop, began) = (upgraded(), CancellationToken::new(), Instant::now());
+        let (metadata, stop, began) = (Arc::new(LocalStore::new()), CancellationToken::new(), Instant::now());
         worker(&metadata, true, HOUR_MS, &[]).settle(&|| false, &stop).await.unwrap();
         assert!(began.elapsed() >= EventSettings::WAIT_MAX.unwrap());
         worker(&metadata, true, HOUR_MS, &[]).settle(&|| true, &stop).await.unwrap();

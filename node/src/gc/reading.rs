@@ -4,7 +4,7 @@ use super::Setup;
 use crate::{
     blobstore::{BlobStore, ByteStream, Error, Key, read_objects},
     checksums::Renewal,
-    metadata::{View, query::Blob},
+    metadata::query::Blob,
     stores::integrity::diagnose,
     workers::pace::Pace,
 };
@@ -39,16 +39,15 @@ pub(super) enum Step {
 }
 
 impl Pass {
-    /// Nothing is read yet. `segments` are those of `blob` in `view`.
+    /// Nothing is read yet. `segments` are those of `blob`.
     pub(super) fn new(
         store: Arc<dyn BlobStore>,
-        view: &View,
         (digest, blob): (&Digest, &Blob),
         segments: &[wire::Segment],
     ) -> anyhow::Result<Self> {
         let objects = segments.iter().map(|segment| anyhow::Ok((segment.key.parse()?, segment.length)));
         let objects = objects.collect::<anyhow::Result<Vec<_>>>().context("invalid object key in the metadata")?;
-        let (hasher, renewal) = (Hasher::new(digest.algorithm()), Renewal::new(view, blob, segments)?);
+        let (hasher, renewal) = (Hasher::new(digest.algorithm()), Renewal::new(blob, segments));
         Ok(Self { pieces: read_objects(store.clone(), objects.clone()), store, objects, hasher, renewal })
     }
 
@@ -92,7 +91,7 @@ impl Reading {
     ) -> anyhow::Result<Option<bool>> {
         let view = self.setup.metadata.view()?;
         let segments = view.segments(&blob.segment_list, blob.segments)?;
-        let mut pass = Pass::new(self.setup.blobs.clone(), &view, (digest, blob), &segments)?;
+        let mut pass = Pass::new(self.setup.blobs.clone(), (digest, blob), &segments)?;
         drop(view);
         let (mut read, mut unpaid) = (0, 0);
         loop {

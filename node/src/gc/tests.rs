@@ -734,7 +734,7 @@ async fn a_blob_whose_bytes_are_others_by_two_readings_is_suspect_and_the_rest_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_intact_blobs_get_new_checksums_and_only_at_their_feature_level() {
+async fn only_intact_blobs_get_new_checksums() {
     let world = World::new().await;
     let (damaged, intact) = (world.push("damaged").await, world.push("123456789").await);
     let key = world.key_of(&damaged);
@@ -744,16 +744,14 @@ async fn only_intact_blobs_get_new_checksums_and_only_at_their_feature_level() {
     writer.finish().await.unwrap();
     let crcs = |digest: &flotilla_proto::oci::Digest| {
         let blob = world.view().blob_anywhere(digest).unwrap().unwrap();
-        let segment = world.view().segments(&blob.segment_list, 1).unwrap().remove(0);
-        assert_ne!(segment.blocks.is_empty(), segment.crcs.is_empty(), "one kind at a time");
-        hex::encode(segment.crcs)
+        hex::encode(world.view().segments(&blob.segment_list, 1).unwrap().remove(0).crcs)
     };
-    for (level, expected) in [(3, ""), (4, "e3069283")] {
-        world.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level }));
-        let mut rehash = rehash::Rehash::new(world.setup.clone());
-        passes(&mut rehash).await;
-        passes(&mut rehash).await;
-        assert_eq!([crcs(&damaged), crcs(&intact)], ["", expected]);
-    }
+    crate::checksums::tests::remove_checksums(&world.log.store);
+    assert_eq!(crcs(&intact), "");
+
+    let mut rehash = rehash::Rehash::new(world.setup.clone());
+    passes(&mut rehash).await;
+    passes(&mut rehash).await;
+    assert_eq!([crcs(&damaged), crcs(&intact)], ["", "e3069283"]);
     assert_eq!(crcs(&world.push("new").await).len(), 8);
 }

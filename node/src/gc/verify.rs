@@ -317,7 +317,7 @@ impl Run {
     ) -> anyhow::Result<Option<String>> {
         let view = self.metadata.view()?;
         let segments = view.segments(&blob.segment_list, blob.segments)?;
-        let mut pass = Pass::new(store.clone(), &view, (digest, blob), &segments)?;
+        let mut pass = Pass::new(store.clone(), (digest, blob), &segments)?;
         drop(view);
         if segments.len() != blob.segments as usize {
             return Ok(Some(format!("S1: {digest} has lost its segment list")));

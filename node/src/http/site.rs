@@ -14,12 +14,9 @@ use crate::{
     sites::{MESSAGE_BYTES_MAX, Visitor},
 };
 use flotilla_client::{registry::SITE, transfer::PUSHED};
-use flotilla_proto::{
-    metadata::SITES_LEVEL,
-    wire::{
-        metadata as wire,
-        site::{self, request::Kind},
-    },
+use flotilla_proto::wire::{
+    metadata as wire,
+    site::{self, request::Kind},
 };
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use prost::{
@@ -71,9 +68,8 @@ pub(super) async fn answer(
     origin: &Origin<'_>,
     who: &Who,
 ) -> Result<Response<Body>, Error> {
-    let level = front.registry().metadata().view()?.cluster()?.feature_level;
     // Behind a proxy that drops our headers, tags would lose their times.
-    if (1..SITES_LEVEL).contains(&level) || front.access().has_external_tokens() || !head.headers.contains_key(PUSHED) {
+    if front.access().has_external_tokens() || !head.headers.contains_key(PUSHED) {
         return Err(PathError::NotFound.into());
     }
     let mut response = Response::new(Body::Empty);

@@ -183,7 +183,6 @@ impl StatelessFront {
             return Err(Error::NotThatPeer);
         }
 
-        // A node of 0.3.0 then asks another source.
         let Part::Block(block) = &target.part else { return Err(PathError::NotFound.into()) };
 
         let blob = match self.node.blob_for_peer(target, protocol::ticket_of(&head.headers)).await {

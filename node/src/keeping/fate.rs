@@ -10,7 +10,7 @@ use crate::metadata::{
     query::{Order, Repository, RepositoryId},
     state::holds::{Hold, Holds, is_by_adoption},
 };
-use flotilla_proto::{metadata::REMOVAL_LEVEL, oci::Digest, wire::metadata as wire};
+use flotilla_proto::{oci::Digest, wire::metadata as wire};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BinaryHeap},
@@ -271,7 +271,7 @@ impl Rules {
         let mut fates = self.fates(view, (name, repository), &|_| true)?;
         let cluster = view.cluster()?;
         let holds = self.holds(view, &cluster, (name, repository));
-        let Some(rule) = holds.untagged_rule().filter(|_| cluster.feature_level >= REMOVAL_LEVEL) else {
+        let Some(rule) = holds.untagged_rule() else {
             return Ok(fates);
         };
         let mut after = None;

@@ -20,7 +20,7 @@ use flotilla_proto::{
         namespaces::namespace_of,
         replication::TakeoverPlan,
     },
-    metadata::{CONTENT_LEVEL, HOUR_MS, REMOVAL_LEVEL},
+    metadata::{CONTENT_LEVEL, HOUR_MS},
     oci::{Digest, attachment::digest_in_referrers_tag},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,7 +65,7 @@ impl Rules {
             return Ok((None, warnings));
         }
         warnings.extend(self.obstacle(&cluster).map(Warning::from));
-        warnings.extend(self.untagged_risk(cluster.feature_level, view.gc()?.0.untagged_ms > 0));
+        warnings.extend(self.untagged_risk(view.gc()?.0.untagged_ms > 0));
         let mut removals = Removals::default();
         let mut after_takeover = TakeoverPlan::default();
         let mut idle: BTreeSet<usize> =
@@ -176,12 +176,7 @@ impl Rules {
         Ok(warnings)
     }
 
-    fn untagged_risk(&self, level: u32, has_delete_untagged: bool) -> Option<Warning> {
-        if level < REMOVAL_LEVEL {
-            return has_delete_untagged.then(|| {
-                "gc.deleteuntagged ignores `pulled` and has no trash until flotillactl cluster upgrade".into()
-            });
-        }
+    fn untagged_risk(&self, has_delete_untagged: bool) -> Option<Warning> {
         let are_removed = has_delete_untagged || self.retention.iter().any(|rule| rule.untagged_ms > 0);
         (!are_removed && !self.quotas.is_empty()).then_some(Warning::UntaggedImagesStay)
     }

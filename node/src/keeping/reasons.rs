@@ -6,7 +6,6 @@ use crate::metadata::state::holds::{Hold, Holds};
 use crate::metadata::{Error, View, query::Repository};
 use flotilla_client::words::duration;
 use flotilla_proto::browse::{Kept, Time};
-use flotilla_proto::metadata::REMOVAL_LEVEL;
 use flotilla_proto::oci::{Digest, Reference, RepositoryName};
 use flotilla_proto::wire::metadata::manifest::Waits;
 use std::collections::BTreeMap;
@@ -98,7 +97,7 @@ impl Rules {
     ) -> Result<Option<Kept>, Error> {
         let cluster = view.cluster()?;
         let manifest = view.manifest(repository.id, digest)?.filter(|it| it.tags == 0 && !repository.cached);
-        let Some(manifest) = manifest.filter(|_| cluster.feature_level >= REMOVAL_LEVEL) else { return Ok(None) };
+        let Some(manifest) = manifest else { return Ok(None) };
         let holds = self.holds(view, &cluster, (name, repository));
         let hold = holds.of(&digest.to_bytes(), &manifest, None)?.filter(|hold| hold.until() > cluster.mono);
         let reason = hold.as_ref().map(|hold| explain(hold, cluster.mono));

@@ -9,7 +9,7 @@ use crate::{
 };
 use flotilla_client::words::count;
 use flotilla_proto::{
-    metadata::{ADOPTION_LEVEL, OLD_TREE},
+    metadata::OLD_TREE,
     wire::metadata::{SteerAdoption, steer_adoption::Step},
 };
 use std::{sync::Arc, time::Duration};
@@ -87,10 +87,6 @@ impl Node {
                 let has_begun = metadata.catch_up().await.is_ok() && metadata.view()?.cluster()?.adoption.is_some();
                 anyhow::ensure!(has_begun, establish::distribution(&self.blobs.describe()));
                 "adopting the data of registry:2".to_owned()
-            }
-            Ok(true) if cluster.feature_level < ADOPTION_LEVEL => {
-                "the data of registry:2 is adopted when all nodes run, at feature level 4 (flotillactl cluster upgrade)"
-                    .to_owned()
             }
             Ok(true) => match metadata.change(SteerAdoption { step: Some(Step::Begin(!self.blobs.links())) }).await {
                 Ok(_) => "adopting the data of registry:2".to_owned(),

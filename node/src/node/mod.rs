@@ -2,7 +2,7 @@
 //! subsystems, `start` waits until the node may serve, and `workers` starts the background work.
 //!
 //! Start: open files, blob store and ports → compare the disk with the other nodes and the archive → start Raft → pass a barrier
-//! through the leader → compare the store's marker with the metadata → prove that the store is the leader's → wait until the state
+//! through the leader → reach the minimum feature level → compare the store's marker with the metadata → prove that the store is the leader's → wait until the state
 //! has the garbage collection (GC) delays → adopt the data of registry:2, if there is any → wait until the others reach this node
 //! and it has its seat → listen on the public port → ready. If an outage holds up these steps, the port opens earlier, for pulls.
 //!

@@ -10,6 +10,7 @@ use crate::{
     raft::{FRESH, Health, RaftStore},
     stores::outage::{QUIET, Verdict},
 };
+use flotilla_proto::metadata::MINIMUM_LEVEL;
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
@@ -41,7 +42,7 @@ impl Node {
             let awaits_store = self.outage.has_leader() && self.outage.lacks_store() && began.elapsed() >= QUIET * 2;
             if (verdict == Verdict::Serve || awaits_store)
                 && self.next_readiness(verdict).is_some_and(|readiness| readiness.is_ready())
-                && self.has_adopted().unwrap_or(false)
+                && self.is_state_complete().unwrap_or(false)
                 && let Some(store) = self.raft.store_record()
             {
                 return store.cluster_id;
@@ -49,9 +50,12 @@ impl Node {
         }
     }
 
-    /// False while images of registry:2 may still be missing.
-    fn has_adopted(&self) -> anyhow::Result<bool> {
+    /// False below the minimum feature level, and while images of registry:2 may still be missing.
+    fn is_state_complete(&self) -> anyhow::Result<bool> {
         let view = self.registry.metadata().view()?;
+        if view.cluster()?.feature_level < MINIMUM_LEVEL {
+            return Ok(false);
+        }
         Ok(match adopt::status(&view)? {
             Some(adoption) => adoption.done > 0,
             None => !self.config.adopt || view.cluster()?.repositories > 0,

@@ -5,15 +5,12 @@ use crate::{
     events::settings::EventSettings, gc::settings::Delays, lifecycle::Readiness, metadata::MetadataStore as _, proxy,
     replication, sites::Sites, stores::ownership::establish, workers::settings::Replicated,
 };
-use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;
 
 /// Longest wait for one barrier, before the start reports why the node has no leader.
 const BARRIER_MAX: Duration = Duration::from_secs(20);
-/// Longest wait for the feature level of a new cluster.
-const LEVEL_MAX: Duration = Duration::from_secs(10);
 /// Time between two barriers during the start.
 const POLL: Duration = Duration::from_millis(20);
 
@@ -63,6 +60,7 @@ impl Node {
             }
             tokio::time::sleep(POLL).await;
         };
+        self.await_minimum_level().await;
         self.say(Readiness::Starting("comparing the blob store's marker".into()));
         let (leads, say) = (|| self.raft.is_leader(), |reason| self.say(Readiness::Starting(reason)));
         self.ownership
@@ -72,7 +70,6 @@ impl Node {
             self.say(Readiness::Starting(reason.into()));
             tokio::time::sleep(POLL).await;
         }
-        self.await_level().await?;
         // `verify` would otherwise take what a former copy has kept for differences. After a failure, the leader does this.
         if let Err(error) = self.secondary.record_generation().await {
             warn!("cannot record the change of the blob store yet: {error:#}");
@@ -121,15 +118,17 @@ impl Node {
         read.err().map(|error| self.raft.obstacle().unwrap_or_else(|| error.to_string()))
     }
 
-    /// Waits until a new cluster has raised its feature level, so that its first pushes record their users. This takes a moment,
-    /// unless a member is down or has an older version.
-    async fn await_level(&self) -> anyhow::Result<()> {
-        let is_new = |cluster: wire::Cluster| cluster.feature_level <= 1 && cluster.repositories == 0;
-        let deadline = Instant::now() + LEVEL_MAX;
-        while is_new(self.raft.view()?.cluster()?) && Instant::now() < deadline {
-            self.say(Readiness::Starting("waiting for the feature level of a new cluster".into()));
+    /// Waits while Raft raises the feature level of a new cluster, or of older data (`raft::replica::feature_level`).
+    async fn await_minimum_level(&self) {
+        while !self.raft.has_minimum_level() {
+            // An empty node learns the members only from the log, and any node may have missed one at its start.
+            if let Some(reason) = self.raft.outdated_member() {
+                warn!("starting again to wait outside the cluster: {reason}");
+                self.lifecycle.restart();
+                return std::future::pending().await;
+            }
+            self.say(Readiness::Starting("raising the feature level".into()));
             tokio::time::sleep(POLL).await;
         }
-        Ok(())
     }
 }

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use flotilla_proto::{
     admin::{
         Refused,
-        access::{CheckAccess, Credentials, ImportHarborRobot, Verdict},
+        access::{CheckAccess, Credentials, ImportRobot, Verdict},
         accounts::AccessList,
         ask::Ask,
         own_access::OwnAccess,
@@ -97,16 +97,16 @@ impl Operators {
         Ok(authority.change(&self.access, ask).await.map_err(refused)?.credentials)
     }
 
-    pub(super) async fn import_robot(&self, manager: &Manager, asked: ImportHarborRobot) -> anyhow::Result<bool> {
+    pub(super) async fn import_robot(&self, manager: &Manager, asked: ImportRobot) -> anyhow::Result<bool> {
         // A migration checks its robots before it applies the first policy.
         if !asked.dry_run {
             self.ensure_rules_are_chosen().await?;
         }
         // Its secret looks like any password, so the name alone decides whose it is.
-        if self.access.is_in_file(&asked.robot.name).await {
+        if self.access.is_in_file(&asked.name).await {
             return Err(Refused(format!(
                 "there is a local user or a line of the password file with the name {}: remove it first",
-                asked.robot.name
+                asked.name
             ))
             .into());
         }

@@ -7,9 +7,9 @@ use flotilla_client::words::count;
 use flotilla_proto::{
     admin::{
         Refused,
-        adoption::{Adoption, List, ResolveAdoption},
+        adoption::{Adoption, CommitAdoption, List, ResolveAdoption},
     },
-    metadata::{REMOVAL_LEVEL, WORK_MAX},
+    metadata::WORK_MAX,
     wire::metadata::{AdoptBases, SteerAdoption, steer_adoption::Step},
 };
 use tracing::info;
@@ -49,11 +49,6 @@ impl Desk {
         let repository = names::repository_name(&asked.repository)?;
         let tag = asked.tag.map(|tag| names::parse(&tag, "tag")).transpose()?;
         ensure!(!self.adoption().await?.committed, Refused(COMMITTED.to_owned()));
-        if self.registry().metadata().view()?.cluster()?.feature_level < REMOVAL_LEVEL {
-            bail!(Refused(format!(
-                "this needs feature level {REMOVAL_LEVEL}: upgrade all nodes, then run flotillactl cluster upgrade"
-            )));
-        }
         let choice = adopt::Choice { repository, tag, side: asked.side };
         for bases in choice.bases(self.registry()).await?.chunks(WORK_MAX) {
             let step = Some(Step::Rebase(AdoptBases { bases: bases.to_vec() }));
@@ -62,14 +57,10 @@ impl Desk {
         self.run_adoption(false).await
     }
 
-    /// Ends the adoption. `accept_loss` accepts the list that this node has shown last.
-    pub async fn commit_adoption(&self, accept_loss: bool) -> Result<Adoption> {
-        let accepted = if accept_loss { self.shown_list.lock().clone() } else { None };
-        self.end_adoption(accepted.as_deref()).await
-    }
-
-    /// Ends the adoption if its list is empty, or has the hash `accepted`.
-    pub(crate) async fn end_adoption(&self, accepted: Option<&str>) -> Result<Adoption> {
+    /// Ends the adoption if its list is empty, or the operator has accepted it.
+    pub async fn commit_adoption(&self, asked: CommitAdoption) -> Result<Adoption> {
+        let accepted = asked.accept.or_else(|| self.shown_list.lock().clone().filter(|_| asked.accept_loss));
+        let accepted = accepted.as_deref();
         let adoption = self.adoption_with_list().await?;
         let conflicts = adoption.report.conflicts.unwrap_or(0);
         let reason = match &adoption.list {
@@ -84,12 +75,8 @@ impl Desk {
                  side with `flotillactl adopt keep NAME`",
                 count(conflicts, "conflict")
             ),
-            None => "an older version has run the last pass: upgrade all nodes, and repeat this".to_owned(),
-            Some(list) if list.entries > 0 && accepted != Some(list.hash.as_str()) => {
-                // An older flotillactl asks for no review, but prints the findings with this refusal.
-                *self.shown_list.lock() = Some(list.hash.clone());
-                unaccepted(list, accepted)
-            }
+            None => "an older version has run the last pass: repeat this".to_owned(),
+            Some(list) if list.entries > 0 && accepted != Some(list.hash.as_str()) => unaccepted(list, accepted),
             Some(list) => {
                 if self.change(SteerAdoption { step: Some(Step::Commit(true)) }).await?.count > 0 {
                     info!(entries = list.entries, list = %list.hash, "an operator committed the adoption of the data of registry:2");

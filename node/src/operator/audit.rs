@@ -4,7 +4,7 @@ use super::{Asker, Sender};
 use crate::{audit::cut, auth::robots, clock};
 use flotilla_proto::{
     admin::{
-        access::{ApplyPolicy, CreateRobot, DeleteRobot, EndLogins, ImportHarborRobot, ImportRobot, RotateRobot},
+        access::{ApplyPolicy, CreateRobot, DeleteRobot, EndLogins, ImportRobot, RotateRobot},
         adoption::Side,
         ask::{
             AcceptTag, Ask, DeleteImage, DeleteRepository, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode,
@@ -265,9 +265,8 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
             ("replicate", Change { object: Some("replication"), mode: Some("confirm"), rule, ..Change::default() })
         }
         Ask::RunAdoption(_) => ("adopt", Change { object: Some("store"), ..Change::default() }),
-        Ask::CommitAdoption(_) => ("commit", Change { object: Some("store"), ..Change::default() }),
-        Ask::AcceptAdoption(asked) => {
-            let reference = Some(cut(&asked.hash).to_owned());
+        Ask::CommitAdoption(asked) => {
+            let reference = asked.accept.as_deref().map(|hash| cut(hash).to_owned());
             ("commit", Change { object: Some("store"), reference, ..Change::default() })
         }
         Ask::ResolveAdoption(asked) => {
@@ -279,9 +278,7 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         Ask::UndoRun(UndoRun { run }) => {
             ("undo", Change { object: Some("retention"), run: Some(*run), ..Change::default() })
         }
-        Ask::CreateRobot(CreateRobot { name, allow, .. })
-        | Ask::ImportRobot(ImportRobot { name, allow, .. })
-        | Ask::ImportHarborRobot(ImportHarborRobot { robot: ImportRobot { name, allow, .. }, .. }) => {
+        Ask::CreateRobot(CreateRobot { name, allow, .. }) | Ask::ImportRobot(ImportRobot { name, allow, .. }) => {
             ("create", Change { allow: robots::valid(allow), ..of_robot(name) })
         }
         Ask::RotateRobot(RotateRobot { name, .. }) => ("rotate", of_robot(name)),
@@ -335,7 +332,6 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         Ask::DeleteNamespace(asked) => ("delete", of_namespace(&asked.namespace, &[], None)),
         Ask::SetNamespaceQuota(asked) => ("quota", of_namespace(&asked.namespace, &[], Some(&asked.quota))),
         Ask::AddWebhook(asked) => ("create", of_webhook(repository(&asked.namespace), &asked.name)),
-        Ask::AddHarborWebhook(asked) => ("create", of_webhook(repository(&asked.namespace), &asked.name)),
         Ask::ConfirmWebhook(asked) => ("confirm", of_webhook(repository(&asked.namespace), &asked.name)),
         Ask::DeleteWebhook(asked) => ("delete", of_webhook(repository(&asked.namespace), &asked.name)),
         Ask::TestWebhook(asked) => ("test", of_webhook(repository(&asked.namespace), &asked.name)),
@@ -363,7 +359,6 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::GetDescription(_)
         | Ask::GetChart(_)
         | Ask::GetPolicyHistory(_)
-        | Ask::SearchActivity(_)
         | Ask::ListMembers(_)
         | Ask::DescribeNamespaces(_)
         | Ask::GetOverview(_)
@@ -384,7 +379,6 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::GetRetention(_)
         | Ask::GetUsage(_)
         | Ask::GetAdoption(_)
-        | Ask::ReviewAdoption(_)
         | Ask::GetReplication(_)
         | Ask::ListDifferences(_)
         | Ask::PlanTakeover(_)
@@ -403,11 +397,9 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::GetProxy(_)
         | Ask::GetAddresses(_)
         | Ask::GetEvents(_)
-        | Ask::GetRecentEvents(_)
         | Ask::ListRepositories(_)
         | Ask::ListImages(_)
         | Ask::Inspect(_)
-        | Ask::FindAffected(_)
         | Ask::GetAuditMarks(_) => ("read", Change::default()),
     }
 }

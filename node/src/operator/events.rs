@@ -6,10 +6,7 @@ use crate::{
 };
 use anyhow::{Context, bail};
 use flotilla_proto::{
-    admin::{
-        Actor, Event, Events, Gap, Refused,
-        ask::{GetEvents, GetRecentEvents},
-    },
+    admin::{Actor, Event, Events, Gap, Refused, ask::GetEvents},
     oci::{Digest, RepositoryName},
     time,
     wire::metadata::{self as wire, EventKind},
@@ -24,17 +21,14 @@ const PAGE: usize = 1_000;
 pub(super) async fn events(metadata: &dyn MetadataStore, asked: GetEvents) -> anyhow::Result<Events> {
     metadata.catch_up().await?;
     let view = metadata.view()?;
+    let read = if asked.newest_first { read_backwards } else { read };
     spawn_blocking(move || read(&view, &asked)).await.context("the query failed")?
 }
 
-/// The same events, newest first.
-pub(super) async fn recent(metadata: &dyn MetadataStore, asked: GetRecentEvents) -> anyhow::Result<Events> {
-    metadata.catch_up().await?;
-    let view = metadata.view()?;
-    spawn_blocking(move || read_backwards(&view, &asked)).await.context("the query failed")?
-}
-
-fn read(view: &View, GetEvents { since, repository }: &GetEvents) -> anyhow::Result<Events> {
+fn read(view: &View, GetEvents { since, repository, before, .. }: &GetEvents) -> anyhow::Result<Events> {
+    if before.is_some() {
+        bail!(Refused("`before` needs `newest_first`".to_owned()));
+    }
     let (after, gap) = start(view, since.as_deref(), repository.as_deref())?;
     let found = view.events(after, PAGE)?;
 
@@ -43,7 +37,7 @@ fn read(view: &View, GetEvents { since, repository }: &GetEvents) -> anyhow::Res
     Ok(Events { gap, events: matching(found, repository.as_deref()), cursor, more })
 }
 
-fn read_backwards(view: &View, asked: &GetRecentEvents) -> anyhow::Result<Events> {
+fn read_backwards(view: &View, asked: &GetEvents) -> anyhow::Result<Events> {
     let (after, gap) = start(view, asked.since.as_deref(), asked.repository.as_deref())?;
     let limit = asked.before.map_or(u64::MAX, |before| before.saturating_sub(1));
     let end = last_event_between(view, after, limit)?;
@@ -174,7 +168,7 @@ mod tests {
     use super::*;
     use crate::metadata::{Command, Outcome, local::LocalStore};
     use bytes::Bytes;
-    use flotilla_proto::{metadata::EVENTS_LEVEL, oci::Algorithm};
+    use flotilla_proto::oci::Algorithm;
 
     /// A store with an event for each of `tags` tags.
     fn store(tags: usize) -> LocalStore {
@@ -189,7 +183,6 @@ mod tests {
             new_repository_id: Bytes::from_static(&[7; 16]),
             ..wire::PutManifest::default()
         };
-        metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: EVENTS_LEVEL })).unwrap();
         let configure = wire::ConfigureEvents { settings: Some(settings), endpoints: Vec::new() };
         metadata.apply(Command::ConfigureEvents(configure)).unwrap();
         let outcome = metadata.apply(Command::PutManifest(put)).unwrap();
@@ -202,7 +195,7 @@ mod tests {
         let metadata = store(2 * PAGE + 1);
         let (mut since, mut tags, mut pages) = (None, Vec::new(), 0);
         loop {
-            let page = events(&metadata, GetEvents { since, repository: None }).await.unwrap();
+            let page = events(&metadata, GetEvents { since, ..Default::default() }).await.unwrap();
             tags.extend(page.events.into_iter().map(|event| event.tag));
             (since, pages) = (Some(page.cursor.to_string()), pages + 1);
             if !page.more {
@@ -215,11 +208,11 @@ mod tests {
     #[tokio::test]
     async fn recent_events_come_newest_first_and_stop_at_the_start_of_the_period() {
         let metadata = store(2 * PAGE + 5);
-        let mut asked = GetRecentEvents { since: Some("3".to_owned()), ..Default::default() };
+        let mut asked = GetEvents { newest_first: true, since: Some("3".to_owned()), ..Default::default() };
 
         let mut cursors = Vec::new();
         loop {
-            let page = recent(&metadata, asked.clone()).await.unwrap();
+            let page = events(&metadata, asked.clone()).await.unwrap();
             cursors.extend(page.events.iter().map(|event| event.cursor));
             asked.before = Some(page.cursor);
             if !page.more {
@@ -232,10 +225,10 @@ mod tests {
     #[tokio::test]
     async fn the_cursor_moves_on_past_events_of_other_repositories() {
         let metadata = store(3);
-        let others = GetEvents { since: None, repository: Some("other/**".to_owned()) };
+        let others = GetEvents { repository: Some("other/**".to_owned()), ..Default::default() };
         let page = events(&metadata, others).await.unwrap();
         assert_eq!((page.events.len(), page.cursor, page.more), (0, 3, false));
-        let useless = GetEvents { since: None, repository: Some("Team".to_owned()) };
+        let useless = GetEvents { repository: Some("Team".to_owned()), ..Default::default() };
         assert!(events(&metadata, useless).await.unwrap_err().is::<Refused>());
     }
 }

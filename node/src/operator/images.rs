@@ -11,7 +11,7 @@ use anyhow::{Result, bail};
 use flotilla_proto::{
     admin::{
         Refused,
-        ask::{FindAffected, Inspect, ListImages, ListRepositories, Wanted},
+        ask::{Inspect, ListImages, ListRepositories, Wanted},
         findings::{Ranking, SearchFindings},
         operations::Need,
         overview::Security,
@@ -19,7 +19,6 @@ use flotilla_proto::{
     },
     browse::{Image, Images, Repositories},
     oci::{ImageName, Reference, Selector},
-    trust::Affected,
 };
 
 /// Number of items in a page.
@@ -57,15 +56,6 @@ impl Catalog {
             false => self.browser.tags(&grant, selection).await,
         };
         Ok(shown_to(desk, list.map_err(refusal)?))
-    }
-
-    pub(super) async fn affected(
-        &self,
-        desk: &Desk,
-        FindAffected { finding, cursor }: FindAffected,
-    ) -> Result<Affected> {
-        desk.view().await?;
-        self.browser.affected(&desk.listing()?, finding, cursor).await.map_err(refusal)
     }
 
     pub(super) async fn rank(&self, desk: &Desk, request: &SearchFindings) -> Result<Ranking> {

@@ -28,17 +28,6 @@ const PAGE: usize = 1_000;
 const PARTS_MAX: usize = 10_000;
 
 impl Desk {
-    /// The state with every acknowledged change, if the cluster records what these requests need.
-    async fn keeping_view(&self) -> Result<View> {
-        let view = self.view().await?;
-        if view.cluster()?.keeping.is_none() {
-            bail!(Refused(
-                "the cluster does not record this yet: upgrade all nodes, then run flotillactl cluster upgrade".into()
-            ));
-        }
-        Ok(view)
-    }
-
     /// Points a tag to an earlier target.
     pub async fn rollback(&self, Rollback { repository, tag, from, to }: Rollback) -> Result<()> {
         let (tag, from, to) =
@@ -50,7 +39,7 @@ impl Desk {
 
     /// State and runs of retention.
     pub async fn retention(&self) -> Result<Retention> {
-        let view = self.keeping_view().await?;
+        let view = self.view().await?;
         let (rules, cluster, mut runs) = (self.registry().policy_rules(&view)?, view.cluster()?, Vec::new());
         let owned = self.user().map(|user| user.policy.scope_of(&user.caller, Right::Own));
         let sees = |name: &str| {
@@ -86,7 +75,7 @@ impl Desk {
 
     /// Restores what a run has removed. It can be repeated.
     pub async fn undo(&self, run: u64) -> Result<Undone> {
-        let view = self.keeping_view().await?;
+        let view = self.view().await?;
         let Some(record) = view.run(run)? else {
             bail!(Refused(format!("there is no run {run}; `flotillactl retention status` lists them")));
         };
@@ -145,7 +134,7 @@ impl Desk {
         if !path.is_empty() {
             names::repository_name(&path)?;
         }
-        let view = self.keeping_view().await?;
+        let view = self.view().await?;
         let registry = self.registry().clone();
         tokio::task::spawn_blocking(move || usage(&view, &registry, &path)).await.context("the query failed")?
     }

@@ -76,17 +76,17 @@ use flotilla_proto::{
         Collect, Decided, Status, Verify,
         access::{
             ApplyPolicy, CheckAccess, CheckPatterns, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy,
-            ImportHarborRobot, ImportRobot, ListLogins, ListRobots, PlanPolicy, TestAccess,
+            ImportRobot, ListLogins, ListRobots, PlanPolicy, TestAccess,
         },
         access::{EditRobot, ListExpiringRobots},
         accounts::{BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount},
         addresses::{Addresses, GetAddresses},
-        adoption::{AcceptAdoption, CommitAdoption, GetAdoption, ResolveAdoption, ReviewAdoption, RunAdoption},
+        adoption::{CommitAdoption, GetAdoption, ResolveAdoption, RunAdoption},
         ask::{
-            AcceptTag, Ask, DeleteImage, DeleteRepository, Explain, FindAffected, GetAuditMarks, GetBackup,
-            GetCollection, GetEvents, GetProxy, GetRecentEvents, GetStatus, GetTrash, GetVerification, GetWorkers,
-            Inspect, ListImages, ListRepositories, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, SetCollection,
-            SetVoters, TakeStore, TransferLeader, Undelete, UpgradeCluster, YieldStore,
+            AcceptTag, Ask, DeleteImage, DeleteRepository, Explain, GetAuditMarks, GetBackup, GetCollection, GetEvents,
+            GetProxy, GetStatus, GetTrash, GetVerification, GetWorkers, Inspect, ListImages, ListRepositories,
+            PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, SetCollection, SetVoters, TakeStore, TransferLeader,
+            Undelete, UpgradeCluster, YieldStore,
         },
         certificate::RetryCertificate,
         findings::SearchFindings,
@@ -95,10 +95,10 @@ use flotilla_proto::{
         },
         load::GetLoad,
         namespaces::{
-            AddHarborWebhook, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace,
-            ListNamespaces, ListWebhooks, TestWebhook,
+            AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces,
+            ListWebhooks, TestWebhook,
         },
-        overview::{DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers, SearchActivity},
+        overview::{DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers},
         own_access::GetOwnAccess,
         purge::{EmptyTrash, PurgeImage, PurgeSecondStore},
         replication::{ConfirmSite, GetReplication, ListDifferences, PlanTakeover, SteerReplication, SteerSite},
@@ -336,7 +336,6 @@ impl Operators {
                 reply::<DescribeNamespaces>(self.describe_namespaces(&desk, asked).await?)
             }
             Ask::ListMembers(asked) => reply::<ListMembers>(self.list_members(&desk, &asked.namespace).await?),
-            Ask::SearchActivity(asked) => reply::<SearchActivity>(desk.activity(asked).await?),
             Ask::GetPolicyHistory(asked) => reply::<GetPolicyHistory>(desk.policy_history(asked.text_of).await?),
             Ask::ListNamespaces(_) => reply::<ListNamespaces>(desk.namespaces().await?),
             Ask::GetNamespace(GetNamespace { namespace }) => reply::<GetNamespace>(
@@ -348,14 +347,9 @@ impl Operators {
             Ask::TransferNamespace(asked) => Ok(Reply::Ownership(self.transfer_namespace(&desk, asked).await?)),
             Ask::DeleteNamespace(asked) => Ok(Reply::Ownership(self.delete_namespace(&desk, asked).await?)),
             Ask::SetNamespaceQuota(asked) => Ok(Reply::Ownership(self.set_namespace_quota(&desk, asked).await?)),
-            Ask::GetActivity(GetActivity { namespace, cursor }) => {
-                reply::<GetActivity>(desk.activity(SearchActivity { namespace, cursor, ..Default::default() }).await?)
-            }
+            Ask::GetActivity(asked) => reply::<GetActivity>(desk.activity(asked).await?),
             Ask::ListWebhooks(asked) => reply::<ListWebhooks>(desk.webhooks(&self.access, &asked.namespace).await?),
-            Ask::AddWebhook(asked) => self.add_webhook(&desk, asked, None).await.and_then(reply::<AddWebhook>),
-            Ask::AddHarborWebhook(asked) => {
-                self.add_harbor_webhook(&desk, asked).await.and_then(reply::<AddHarborWebhook>)
-            }
+            Ask::AddWebhook(asked) => self.add_webhook(&desk, asked).await.and_then(reply::<AddWebhook>),
             Ask::ConfirmWebhook(asked) => desk.confirm_webhook(asked).await.and_then(reply::<ConfirmWebhook>),
             Ask::DeleteWebhook(asked) => desk.delete_webhook(asked).await.and_then(reply::<DeleteWebhook>),
             Ask::TestWebhook(asked) => reply::<TestWebhook>(
@@ -411,7 +405,6 @@ impl Operators {
             Ask::ListRepositories(asked) => reply::<ListRepositories>(images.repositories(&desk, asked).await?),
             Ask::ListImages(asked) => reply::<ListImages>(images.images(&desk, asked).await?),
             Ask::Inspect(asked) => reply::<Inspect>(images.inspect(&desk, asked).await?),
-            Ask::FindAffected(asked) => reply::<FindAffected>(images.affected(&desk, asked).await?),
             Ask::SearchFindings(asked) => reply::<SearchFindings>(images.rank(&desk, &asked).await?),
             Ask::AcceptTag(AcceptTag { image }) => reply::<AcceptTag>(self.proxy()?.accept(&image).await?.to_string()),
             Ask::Verify(verify) => reply::<Verify>(self.verifier.start(verify)?),
@@ -454,7 +447,6 @@ impl Operators {
                 reply::<PurgeProxy>(self.proxy()?.purge(name.as_deref(), desk.request()).await?)
             }
             Ask::GetEvents(asked) => reply::<GetEvents>(events::events(&*self.raft, asked).await?),
-            Ask::GetRecentEvents(asked) => reply::<GetRecentEvents>(events::recent(&*self.raft, asked).await?),
             Ask::GetPolicy(_) => reply::<GetPolicy>(self.steward()?.policy().await.map_err(refused)?),
             Ask::PlanPolicy(PlanPolicy { text }) => {
                 Ok(Reply::Plan(Box::new(self.plan_policy(from, &desk, &text).await?)))
@@ -499,8 +491,7 @@ impl Operators {
                     None => reply::<DeleteRobot>(()),
                 }
             }
-            Ask::ImportRobot(asked) => reply::<ImportRobot>(self.import_robot(&manager()?, asked.into()).await?),
-            Ask::ImportHarborRobot(asked) => reply::<ImportHarborRobot>(self.import_robot(&manager()?, asked).await?),
+            Ask::ImportRobot(asked) => reply::<ImportRobot>(self.import_robot(&manager()?, asked).await?),
             Ask::ListRobots(_) => reply::<ListRobots>(self.robots()?.list(&manager()?).await.map_err(refused)?),
             Ask::ListLogins(ListLogins { text }) => {
                 reply::<ListLogins>(self.logins()?.list(&text).await.map_err(refused)?)
@@ -521,14 +512,11 @@ impl Operators {
             Ask::ConfirmSite(asked) => reply::<ConfirmSite>(desk.confirm_site(&asked.rule).await?),
             Ask::PlanTakeover(asked) => reply::<PlanTakeover>(desk.plan_takeover(&asked.rule).await?),
             Ask::ListDifferences(asked) => reply::<ListDifferences>(desk.differences(asked.rule).await?),
-            Ask::GetAdoption(_) => reply::<GetAdoption>(desk.adoption().await?),
+            Ask::GetAdoption(GetAdoption { review: false }) => reply::<GetAdoption>(desk.adoption().await?),
+            Ask::GetAdoption(GetAdoption { review: true }) => reply::<GetAdoption>(desk.review_adoption().await?),
             Ask::RunAdoption(RunAdoption { deletes }) => reply::<RunAdoption>(desk.run_adoption(deletes).await?),
-            Ask::CommitAdoption(CommitAdoption { accept_loss }) => {
-                reply::<CommitAdoption>(desk.commit_adoption(accept_loss).await?)
-            }
-            Ask::ReviewAdoption(_) => reply::<ReviewAdoption>(desk.review_adoption().await?),
+            Ask::CommitAdoption(asked) => reply::<CommitAdoption>(desk.commit_adoption(asked).await?),
             Ask::ResolveAdoption(asked) => reply::<ResolveAdoption>(desk.resolve_adoption(asked).await?),
-            Ask::AcceptAdoption(asked) => reply::<AcceptAdoption>(desk.end_adoption(Some(&asked.hash)).await?),
             Ask::GetAuditMarks(_) => {
                 self.raft.catch_up().await?;
                 reply::<GetAuditMarks>(self.raft.view()?.audit_marks()?)

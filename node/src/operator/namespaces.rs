@@ -12,13 +12,12 @@ use flotilla_proto::{
         Refused,
         access::Plan,
         namespaces::{
-            Activity, AddHarborWebhook, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, Delivery, EVENTS,
-            Entry, HarborFormat, PlanNamespace, TestWebhook, Webhook, namespace_of,
+            Activity, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, Delivery, EVENTS, Entry, GetActivity,
+            HarborFormat, PlanNamespace, TestWebhook, Webhook, namespace_of,
         },
-        overview::SearchActivity,
     },
     browse::Time,
-    metadata::{ALL_WEBHOOKS_MAX, HARBOR_WEBHOOKS_LEVEL, NAMESPACES_LEVEL, WEBHOOKS_MAX},
+    metadata::{ALL_WEBHOOKS_MAX, WEBHOOKS_MAX},
     oci::Tag,
     wire::metadata as wire,
 };
@@ -39,6 +38,24 @@ pub(super) fn checked(namespace: &str) -> Result<&str> {
     Ok(namespace)
 }
 
+/// The stored form of a webhook's format. Limits its events to those that the format has.
+fn harbor_format(webhook: &mut AddWebhook) -> Result<Option<wire::HarborFormat>> {
+    let Some(format) = webhook.format else { return Ok(None) };
+    ensure!(!webhook.chat, Refused("a webhook sends either chat messages or one of Harbor's formats".to_owned()));
+    ensure!(
+        webhook.events.iter().all(|event| HarborFormat::EVENTS.contains(&event.as_str())),
+        Refused("Harbor's formats support only the events push and delete".to_owned())
+    );
+    if webhook.events.is_empty() {
+        webhook.events = HarborFormat::EVENTS.map(str::to_owned).into();
+    }
+
+    Ok(Some(match format {
+        HarborFormat::Default => wire::HarborFormat::Default,
+        HarborFormat::CloudEvents => wire::HarborFormat::CloudEvents,
+    }))
+}
+
 impl Operators {
     pub(super) async fn plan_namespace(&self, desk: &Desk, asked: PlanNamespace) -> Result<DocumentPlan> {
         let name = checked(&asked.namespace)?;
@@ -51,38 +68,9 @@ impl Operators {
         self.steward()?.apply_namespace(asked, desk.actor(), desk.author()).await.map_err(refused)
     }
 
-    pub(super) async fn add_harbor_webhook(&self, desk: &Desk, asked: AddHarborWebhook) -> Result<()> {
-        let AddHarborWebhook { namespace, name, url, authorization, format, mut events, .. } = asked;
-        ensure!(
-            desk.view().await?.cluster()?.feature_level >= HARBOR_WEBHOOKS_LEVEL,
-            Refused(format!(
-                "Harbor's formats need feature level {HARBOR_WEBHOOKS_LEVEL}: upgrade all nodes, then run flotillactl cluster upgrade"
-            ))
-        );
-        ensure!(
-            events.iter().all(|event| AddHarborWebhook::EVENTS.contains(&event.as_str())),
-            Refused("Harbor's formats support only the events push and delete".to_owned())
-        );
-        if events.is_empty() {
-            events = AddHarborWebhook::EVENTS.map(str::to_owned).into();
-        }
-
-        let format = match format {
-            HarborFormat::Default => wire::HarborFormat::Default,
-            HarborFormat::CloudEvents => wire::HarborFormat::CloudEvents,
-        };
-        self.add_webhook(desk, AddWebhook { namespace, name, url, authorization, chat: false, events }, Some(format))
-            .await
-    }
-
-    pub(super) async fn add_webhook(
-        &self,
-        desk: &Desk,
-        asked: AddWebhook,
-        format: Option<wire::HarborFormat>,
-    ) -> Result<()> {
+    pub(super) async fn add_webhook(&self, desk: &Desk, asked: AddWebhook) -> Result<()> {
         let added = DeleteWebhook { namespace: asked.namespace.clone(), name: asked.name.clone() };
-        desk.add_webhook(asked, format).await?;
+        desk.add_webhook(asked).await?;
 
         // A transfer that has overtaken this request has not seen the webhook.
         if desk.user().is_some_and(|user| !self.access.newest_policy().owns(&user.caller, &added.namespace)) {
@@ -99,18 +87,6 @@ impl Desk {
         self.user().map_or(Author::Operator, |user| Author::Owner { caller: &user.caller, may_delete })
     }
 
-    /// The state with every acknowledged change, if the cluster can store the settings of teams.
-    pub(super) async fn view_with_namespaces(&self) -> Result<View> {
-        let view = self.view().await?;
-        ensure!(
-            view.cluster()?.feature_level >= NAMESPACES_LEVEL,
-            Refused(
-                "the cluster cannot do this yet: upgrade all nodes, then run flotillactl cluster upgrade".to_owned()
-            )
-        );
-        Ok(view)
-    }
-
     pub(super) async fn namespaces(&self) -> Result<Vec<String>> {
         let scope = match self.user() {
             Some(user) => user.policy.scope_of(&user.caller, Right::Own),
@@ -121,7 +97,7 @@ impl Desk {
         tokio::task::spawn_blocking(move || namespaces_in(&view, &scope)).await.context("the query failed")?
     }
 
-    pub(super) async fn activity(&self, asked: SearchActivity) -> Result<Activity> {
+    pub(super) async fn activity(&self, asked: GetActivity) -> Result<Activity> {
         ensure!(
             asked.event.is_empty() || EVENTS.contains(&asked.event.as_str()),
             Refused(format!("`event` must be one of {}", EVENTS.join(", ")))
@@ -196,12 +172,13 @@ impl Desk {
         Ok(())
     }
 
-    pub(super) async fn add_webhook(&self, asked: AddWebhook, format: Option<wire::HarborFormat>) -> Result<()> {
+    pub(super) async fn add_webhook(&self, mut asked: AddWebhook) -> Result<()> {
+        let format = harbor_format(&mut asked)?;
         ensure!(
             asked.name.parse::<Tag>().is_ok(),
             Refused("the name of a webhook has up to 128 letters, digits and `._-`, like team-chat".to_owned())
         );
-        let view = self.view_with_namespaces().await?;
+        let view = self.view().await?;
         let target = webhooks::target(&asked, self.who(), &webhooks::allowed_hosts(&view)?).map_err(Refused)?;
         let target = Some(wire::WebhookTarget { harbor_format: format.map(i32::from), ..target });
         let AddWebhook { namespace, name, .. } = asked;

@@ -8,7 +8,7 @@ use crate::{
 };
 use anyhow::{Context, anyhow, bail};
 use flotilla_proto::admin::Refused;
-use flotilla_proto::{admin::Seats, metadata::VOTERS_LEVEL, wire::metadata as wire};
+use flotilla_proto::{admin::Seats, wire::metadata as wire};
 use tokio::time::Instant;
 use tracing::info;
 
@@ -52,10 +52,6 @@ pub(super) async fn set_voters(raft: &RaftStore, count: u32) -> anyhow::Result<S
         bail!(Refused("cluster.voters in the configuration sets the number of voters: change it there".to_owned()));
     }
     members(raft).await?;
-    if raft.view()?.cluster()?.feature_level < VOTERS_LEVEL {
-        let next = "upgrade all nodes, then run flotillactl cluster upgrade";
-        bail!(Refused(format!("the cluster does not support this yet: {next}")));
-    }
     let metadata: &dyn MetadataStore = raft;
     metadata.change(wire::SetVoters { count, first: false }).await?;
     info!("an operator set the number of voters to {count}");

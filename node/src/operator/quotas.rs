@@ -51,7 +51,6 @@ impl Desk {
         as_restore: fn(C) -> Restore,
     ) -> Result<C::Outcome> {
         let view = self.registry().metadata().view()?;
-        let can_check_in_log = WithinQuotas::<C>::ROW.is_known_at(view.cluster()?.feature_level);
         for need in &needs {
             if view.usage(&need.namespace)?.bytes.saturating_add(need.needed) > need.limit {
                 bail!(no_room(&need.namespace));
@@ -59,7 +58,7 @@ impl Desk {
         }
         drop(view);
 
-        if needs.is_empty() || !can_check_in_log {
+        if needs.is_empty() {
             return Ok(self.change(change).await?);
         }
 

@@ -32,7 +32,6 @@ impl Desk {
     }
 
     pub(super) async fn describe(&self, SetDescription { repository, text, replaces }: SetDescription) -> Result<()> {
-        self.view_with_namespaces().await?;
         self.registry().describe(&self.grant(&repository).await?, text, replaces).await.map_err(refusal)
     }
 
@@ -74,10 +73,6 @@ impl Desk {
 
     /// Deletes a repository, like [`Registry::delete_repository`](crate::registry::Registry::delete_repository).
     pub async fn delete_repository(&self, repository: &str) -> Result<()> {
-        // Below this feature level, there would be no way back.
-        if self.user().is_some() {
-            self.view_with_namespaces().await?;
-        }
         self.registry().delete_repository(&self.grant(repository).await?).await.map_err(refusal)?;
         info!("{} deleted the repository {repository}", self.who());
         Ok(())

@@ -182,7 +182,7 @@ fn last_drills(answers: &BTreeMap<u64, (Duration, CompareResponse)>) -> Vec<Last
     drills
 }
 
-/// The settings of a member, unless it is silent or has an older version.
+/// The settings of a member, unless it is silent.
 fn settings_of(
     store: &RaftStore,
     node: &raft::Node,
@@ -207,10 +207,6 @@ fn reported(node: u64, answer: &CompareResponse) -> Vec<Problem> {
         reported.remedies = remedies.filter_map(Result::ok).collect();
         problems.push(reported);
     }
-    if problems.is_empty() && !answer.problem.is_empty() {
-        // An older version.
-        problems.push(kinds::NODE.problem(answer.problem.clone()));
-    }
     problems.iter_mut().for_each(|problem| problem.nodes.push(node));
     problems
 }
@@ -226,8 +222,6 @@ fn member(
     // The role and the lag of a silent node may have changed since.
     let answers = silent.is_some_and(|since| since < RaftStore::SILENT);
     let answer = answer.map(|(_, answer)| answer).unwrap_or_default();
-    // Older versions send neither version nor disk.
-    let is_new = !answer.version.is_empty();
     Member {
         id: node.id,
         name: node.name,
@@ -236,7 +230,7 @@ fn member(
         voter: node.voter,
         role: Some(answer.role).filter(|role| answers && !role.is_empty()),
         silent_ms: silent.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX)),
-        lag: (answers && is_new).then(|| committed.saturating_sub(answer.applied)),
+        lag: answers.then(|| committed.saturating_sub(answer.applied)),
         feature_level: silent.map(|_| answer.feature_level),
         disk_free: (answer.disk_size > 0).then_some(answer.disk_free),
         disk_size: (answer.disk_size > 0).then_some(answer.disk_size),
@@ -249,7 +243,7 @@ fn member(
             .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
         clock_ahead_ms: measured.clock_ahead_ms,
         zone: Some(answer.zone).filter(|zone| !zone.is_empty()),
-        version: Some(answer.version).filter(|_| is_new),
+        version: Some(answer.version).filter(|_| silent.is_some()),
     }
 }
 

@@ -9,7 +9,7 @@ use anyhow::bail;
 use flotilla_proto::admin::Refused;
 use flotilla_proto::{
     admin::Upgrade,
-    metadata::IMPROVEMENTS,
+    metadata::{IMPROVEMENTS, MINIMUM_LEVEL},
     wire::{cluster::CompareResponse, metadata as wire},
 };
 use std::{collections::BTreeMap, time::Duration};
@@ -64,8 +64,7 @@ fn plan(level: u32, nodes: &[Node], answers: &BTreeMap<u64, (Duration, CompareRe
     };
     let obstacles = if newest > level { nodes.iter().filter_map(obstacle).collect() } else { Vec::new() };
     let next = if possible > level { possible } else { newest };
-    // The first sentence is about level 2.
-    let brings = IMPROVEMENTS.iter().zip(2..).filter(|(_, of)| (level + 1..=next).contains(of));
+    let brings = IMPROVEMENTS.iter().zip(MINIMUM_LEVEL + 1..).filter(|(_, of)| (level + 1..=next).contains(of));
     Upgrade { level, possible, obstacles, brings: brings.map(|(text, _)| (*text).to_owned()).collect() }
 }
 
@@ -73,7 +72,7 @@ fn plan(level: u32, nodes: &[Node], answers: &BTreeMap<u64, (Duration, CompareRe
 mod tests {
     use super::*;
 
-    /// Plan for a cluster of level 1. Each node has answered with its feature level, or not at all.
+    /// Plan for a cluster of level 7. Each node has answered with its feature level, or not at all.
     fn plan_of(levels: &[Option<u32>]) -> Upgrade {
         let node = |id: u64| Node {
             id,
@@ -92,25 +91,25 @@ mod tests {
             Some(level) => (id, (Duration::ZERO, answer(*level))),
             None => (id, (RaftStore::SILENT, answer(9))),
         });
-        plan(1, &nodes, &answers.collect())
+        plan(7, &nodes, &answers.collect())
     }
 
     #[test]
     fn the_cluster_can_use_what_every_node_supports() {
         let brings = vec![IMPROVEMENTS[0].to_owned()];
         let obstacles = Vec::new();
-        assert_eq!(plan_of(&[Some(2); 3]), Upgrade { level: 1, possible: 2, obstacles, brings });
-        assert_eq!(plan_of(&[Some(1); 3]), Upgrade { level: 1, possible: 1, ..Upgrade::default() });
-        assert_eq!(plan_of(&[Some(3), Some(2)]).possible, 2);
+        assert_eq!(plan_of(&[Some(8); 3]), Upgrade { level: 7, possible: 8, obstacles, brings });
+        assert_eq!(plan_of(&[Some(7); 3]), Upgrade { level: 7, possible: 7, ..Upgrade::default() });
+        assert_eq!(plan_of(&[Some(9), Some(8)]).possible, 8);
     }
 
     #[test]
     fn old_and_silent_nodes_prevent_an_upgrade_and_are_named() {
-        let upgrade = plan_of(&[Some(2), Some(1), None]);
+        let upgrade = plan_of(&[Some(8), Some(7), None]);
         let silent = "node 3 (n3:1) is unreachable: restart it, or remove it with flotillactl node remove 3";
-        assert_eq!(upgrade.possible, 1);
-        assert_eq!(upgrade.obstacles, ["node 2 (n2:1) runs version 0.1.0: update it", silent]);
+        assert_eq!(upgrade.possible, 7);
+        assert_eq!(upgrade.obstacles, ["node 2 (n2:1) runs version 0.7.0: update it", silent]);
         assert_eq!(upgrade.brings.len(), 1);
-        assert!(plan_of(&[Some(1), None]).obstacles.is_empty(), "there is nothing to upgrade to");
+        assert!(plan_of(&[Some(7), None]).obstacles.is_empty(), "there is nothing to upgrade to");
     }
 }

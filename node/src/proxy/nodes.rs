@@ -122,7 +122,7 @@ impl Proxy {
             return Some(Ok(None));
         }
         let size = response.headers().get(SIZE)?.to_str().ok()?.parse().ok()?;
-        // A node of an earlier release names no attempt.
+        // A node of the previous release names no attempt.
         let attempt = response.headers().get(ATTEMPT).and_then(|value| Uuid::try_parse_ascii(value.as_bytes()).ok());
         let attempt = attempt.unwrap_or_else(Uuid::new_v4);
 

@@ -11,7 +11,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use flotilla_client::words;
-use flotilla_proto::{metadata::PURGE_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
@@ -25,7 +25,7 @@ impl PressureEviction {
     fn next_command(&self) -> anyhow::Result<Option<wire::PurgeCached>> {
         let view = self.0.metadata().view()?;
         let cluster = view.cluster()?;
-        if cluster.feature_level < PURGE_LEVEL || !collects(&view)? {
+        if !collects(&view)? {
             return Ok(None);
         }
 

@@ -13,7 +13,6 @@ use crate::{
     workers::Supervisor,
 };
 use anyhow::Context;
-use flotilla_proto::metadata::CACHE_LEVEL;
 use prometheus_client::registry::Registry as MetricsRegistry;
 use std::sync::Arc;
 
@@ -50,15 +49,12 @@ pub(crate) fn prepare(
     Proxy::open(section, parts).context("proxy").map(Some)
 }
 
-/// Warns if the configuration gives names of existing repositories to an upstream, or if the cluster cannot store cached images
-/// yet. Fails only if the state cannot be read.
+/// Warns if the configuration gives names of existing repositories to an upstream. Fails only if
+/// the state cannot be read.
 pub fn check(proxy: &Proxy) -> anyhow::Result<()> {
     let view = proxy.0.parts.metadata.view()?;
     if let Some(problem) = conflicts::problem(&proxy.names().hidden(&view, |_| true)?) {
         tracing::warn!("proxy: {problem}");
-    }
-    if view.cluster()?.feature_level < CACHE_LEVEL {
-        tracing::warn!("images are not cached until all nodes have this version: run flotillactl cluster upgrade then");
     }
     Ok(())
 }

@@ -31,8 +31,8 @@ pub struct Options {
     pub checkpoint_every: Duration,
     /// Size of the state's page cache, in bytes.
     pub state_cache_bytes_max: usize,
-    /// True if a new cluster takes the highest feature level by itself. Simulations raise it later, during their faults.
-    pub upgrade_new: bool,
+    /// Highest feature level that a new cluster takes by itself. Simulations raise it later, during their faults.
+    pub first_level_max: u32,
     /// True if the users of this node would lose their access by an upgrade, unless the cluster has a policy.
     pub upgrade_needs_policy: bool,
     /// True if clients get the answer to a change only when the archive has it (`backup.sync`).
@@ -59,7 +59,7 @@ impl Default for Options {
             log: log::Config::default(),
             checkpoint_every: Duration::from_secs(5),
             state_cache_bytes_max: state_machine::CACHE_BYTES_MAX,
-            upgrade_new: true,
+            first_level_max: u32::MAX,
             upgrade_needs_policy: false,
             await_archive: false,
             has_archive: false,

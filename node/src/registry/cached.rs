@@ -3,10 +3,7 @@
 use super::{Body, Chunk, Committed, Error, Registry, manifests::put_command, uploads::new_id};
 use crate::auth::{Cache, Grant, Push};
 use bytes::Bytes;
-use flotilla_proto::metadata::{
-    CACHE_LEVEL,
-    changes::{CacheManifestOutcome, MountOutcome},
-};
+use flotilla_proto::metadata::changes::{CacheManifestOutcome, MountOutcome};
 use flotilla_proto::oci::{Digest, Manifest, Tag};
 use flotilla_proto::wire::metadata as wire;
 use futures_util::{StreamExt as _, stream};
@@ -83,9 +80,6 @@ impl Registry {
         let actual = Digest::of(digest.algorithm(), &body);
         if actual != digest {
             return Err(Error::DigestMismatch { expected: digest, actual: Box::new(actual) });
-        }
-        if self.0.metadata.view()?.cluster()?.feature_level < CACHE_LEVEL {
-            return Ok(false);
         }
         let mut command = put_command(grant.repository(), digest, &manifest, body);
         command.blobs.extend(manifest.elsewhere.iter().map(|layer| Bytes::from(layer.digest.to_bytes())));

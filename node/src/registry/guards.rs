@@ -18,7 +18,7 @@ use crate::{
 use bytes::Bytes;
 use flotilla_proto::{
     metadata::{
-        REMOVAL_LEVEL, SITES_LEVEL, TAGS_DELETED_MAX,
+        TAGS_DELETED_MAX,
         changes::{Change, Guarded},
     },
     oci::{Digest, Tag, content},
@@ -94,9 +94,7 @@ impl Registry {
         let view = if reads_tags { self.view().await? } else { view };
         let rules = self.rules(&view, name)?;
         let mut guard = rules.guard();
-        if view.cluster()?.feature_level >= SITES_LEVEL {
-            guard.replicated = grant.replicated().cloned();
-        }
+        guard.replicated = grant.replicated().cloned();
         let repository = view.repository(grant.repository())?;
         // The tags of a cached repository follow their upstream.
         let no_rules = Rules::default();
@@ -108,9 +106,7 @@ impl Registry {
                 if !is_copy_from_home(&view, grant)? {
                     guard.quotas = rules.quotas_of(name);
                 }
-                if let Some(id) = id.filter(|_| !guard.quotas.is_empty())
-                    && view.cluster()?.feature_level >= REMOVAL_LEVEL
-                {
+                if let Some(id) = id.filter(|_| !guard.quotas.is_empty()) {
                     guard.build_caches = build_caches(&view, id, tags)?;
                 }
             }

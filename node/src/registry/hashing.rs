@@ -9,10 +9,7 @@ use crate::blobstore::{
     ResumableHasher,
     buffers::{Buffer, Pool, Seat},
 };
-use flotilla_proto::{
-    metadata::LARGE_BLOBS_LEVEL,
-    oci::{Algorithm, Digest, Hasher},
-};
+use flotilla_proto::oci::{Algorithm, Digest, Hasher};
 use futures_util::{
     FutureExt as _, TryStreamExt as _,
     future::{BoxFuture, ready},
@@ -76,9 +73,8 @@ impl Registry {
     pub(super) async fn hasher_for_chunk(&self, session: &Session, has_range: bool) -> Result<UploadHasher, Error> {
         let algorithm = session.algorithm().ok_or_else(|| Error::Internal("unknown digest algorithm".into()))?;
         let is_likely_whole_blob = session.record.offset == 0 && !has_range;
-        let may_store_digest_only = session.feature_level >= LARGE_BLOBS_LEVEL;
 
-        if is_likely_whole_blob && may_store_digest_only {
+        if is_likely_whole_blob {
             return Ok(UploadHasher::fast(algorithm));
         }
         self.resume_hash(session, algorithm).await

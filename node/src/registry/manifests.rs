@@ -7,7 +7,7 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_proto::metadata::changes::{DeleteManifestOutcome, PutOutcome, TouchManifestOutcome};
-use flotilla_proto::metadata::{CONTENT_LEVEL, REPLICATION_LEVEL, TAGS_DELETED_MAX};
+use flotilla_proto::metadata::{CONTENT_LEVEL, TAGS_DELETED_MAX};
 use flotilla_proto::oci::{self, Algorithm, Digest, Reference, RepositoryName, Tag, cosign};
 use flotilla_proto::wire::metadata as wire;
 use regex_lite::Regex;
@@ -224,7 +224,7 @@ impl Registry {
         let command = wire::PutManifest {
             tags: tags.into_iter().collect(),
             allow_missing_children: allows_gaps || self.accepts_sparse_indexes(),
-            pushed_wall: pushed_wall.filter(|_| level >= REPLICATION_LEVEL),
+            pushed_wall,
             foreign_layers: foreign_layers(&manifest, level),
             ..put_command(name, digest, &manifest, body)
         };

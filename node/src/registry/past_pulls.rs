@@ -3,7 +3,7 @@
 
 use crate::metadata::{Error, MetadataStore};
 use flotilla_proto::{
-    metadata::{COPIED_TIMES_LEVEL, WORK_MAX},
+    metadata::WORK_MAX,
     oci::{Digest, RepositoryName},
     wire::metadata as wire,
 };
@@ -46,8 +46,7 @@ fn command_for(
     asked: Asked,
 ) -> Result<Option<wire::RecordPastPulls>, Error> {
     let view = metadata.view()?;
-    let has_level = view.cluster()?.feature_level >= COPIED_TIMES_LEVEL;
-    let Some(repository) = view.repository(name)?.filter(|_| has_level) else { return Ok(None) };
+    let Some(repository) = view.repository(name)? else { return Ok(None) };
 
     let mut newer = Vec::new();
     for &PastPull { digest, at_wall } in pulls {

@@ -6,7 +6,7 @@ use super::{Manifest, Registry};
 use crate::auth::{Caller, Grant, Policy, Pull};
 use crate::metadata::{Error, state::holds::platform_step_ms};
 use flotilla_proto::{
-    metadata::{NAMESPACES_LEVEL, WORK_MAX},
+    metadata::WORK_MAX,
     oci::{Digest, RepositoryName},
     wire::metadata as wire,
 };
@@ -114,14 +114,11 @@ impl PullTracker {
         let record = async {
             let outdated = if noted.is_empty() { Vec::new() } else { outdated(registry, &noted, cached_ttl)? };
             // A write that fails may still be applied, so its numbers are dropped. Otherwise they could count twice.
-            let mut pulls = if registry.is_degraded() {
+            let pulls = if registry.is_degraded() {
                 Vec::new()
             } else {
                 self.counts.take(!outdated.is_empty() || registry.lifecycle().draining().is_cancelled())
             };
-            if !pulls.is_empty() && registry.metadata().view()?.cluster()?.feature_level < NAMESPACES_LEVEL {
-                pulls.clear();
-            }
             let mut manifests = outdated.into_iter();
             let mut pulls = pulls.into_iter();
             let mut count = 0;

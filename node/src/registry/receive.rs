@@ -41,7 +41,7 @@ impl Registry {
         hasher: UploadHasher,
     ) -> Result<Received, Error> {
         let hasher = HashPipeline::new(hasher, &self.0.hash_buffers);
-        let mut progress = Progress { object: None, length: 0, hasher, sums: Sums::new(session.feature_level) };
+        let mut progress = Progress { object: None, length: 0, hasher, sums: Sums::default() };
         let result = self.stream(session, &mut body, &mut progress).await;
 
         let Progress { object, length, hasher, sums } = progress;

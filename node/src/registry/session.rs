@@ -15,8 +15,6 @@ pub(super) struct Session {
     pub(super) id: Uuid,
     pub(super) record: wire::Session,
     pub(super) store: wire::Store,
-    /// Feature level of the cluster.
-    pub(super) feature_level: u32,
     /// Time without activity after which it ends.
     pub(super) idle: Duration,
     /// Time at which the record was read, right after a barrier or a change.

@@ -7,7 +7,7 @@ use crate::{
 };
 use flotilla_proto::{
     metadata::{
-        REMOVAL_LEVEL, TAGS_DELETED_MAX,
+        TAGS_DELETED_MAX,
         changes::{
             DeleteRepositoryOutcome, PurgeManifestsOutcome, PurgeOutcome, TrashRepositoryOutcome,
             UndeleteManifestOutcome, UndeleteTagOutcome,
@@ -187,12 +187,11 @@ impl Registry {
         Err(Error::Conflict(reason))
     }
 
-    /// Moves a repository to the trash. Its name is free at once. A cached one, and any below feature level 5, is deleted for good.
+    /// Moves a repository to the trash. Its name is free at once. A cached one is deleted for good.
     pub async fn delete_repository(&self, grant: &Grant<Delete>) -> Result<(), Error> {
         let name = grant.repository();
         let view = self.view().await?;
-        let is_final =
-            view.cluster()?.feature_level < REMOVAL_LEVEL || view.repository(name)?.is_some_and(|it| it.cached);
+        let is_final = view.repository(name)?.is_some_and(|it| it.cached);
         drop(view);
         if is_final {
             return self.purge_repository(grant).await;

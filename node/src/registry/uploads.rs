@@ -446,13 +446,12 @@ impl Registry {
             if record.repository != name.as_str() {
                 return Ok(SessionState::Unknown);
             }
-            let wire::Cluster { store, feature_level, .. } = view.cluster()?;
-            let store = store.ok_or_else(|| Error::Internal("the cluster has no blob store yet".into()))?;
+            let store =
+                view.cluster()?.store.ok_or_else(|| Error::Internal("the cluster has no blob store yet".into()))?;
             return Ok(SessionState::Open(Session {
                 id,
                 record,
                 store,
-                feature_level,
                 idle: self.0.settings.upload_idle,
                 looked_up: Instant::now(),
             }));

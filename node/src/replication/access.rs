@@ -7,13 +7,10 @@
 mod removals;
 
 use super::{link::Course, local::failed};
-use crate::{
-    clock,
-    sites::{access_hash, drop_level_6_fields, has_extended_patterns},
-};
+use crate::{clock, sites::access_hash};
 use bytes::Bytes;
 use flotilla_client::transfer::Error;
-use flotilla_proto::metadata::REVOCATION_LEVEL;
+use flotilla_proto::metadata::{PREVIOUS_RELEASE, REVOCATION_LEVEL};
 use flotilla_proto::wire::{
     metadata as wire,
     site::{self, AccessCopy, request::Kind},
@@ -24,11 +21,6 @@ const RESTORED: &str = "the home was restored, and the copy would undo later cha
 const OWN: &str =
     "the standby has robots, users, documents or blocks that the home lacks, and the copy would remove them";
 const CHANGED: &str = "the standby has changes that the home lacks, and the copy would undo them";
-const TOO_OLD: &str =
-    "the standby lacks the newer settings of namespaces and of retention: upgrade it to feature level 6";
-const LACKS_USERS: &str =
-    "the standby cannot store local users, so it does not know their passwords: upgrade it to feature level 7";
-const LACKS_PATTERNS: &str = "the standby would misread rules with `exceptrepositories`, `?` or character classes: upgrade it to feature level 7";
 /// Stands for the id of the standby while a copy is incomplete, so that its part does not count as a change there.
 const INCOMPLETE: &str = "incomplete";
 /// Number of the differences that a reason names.
@@ -39,12 +31,6 @@ fn names(copy: &AccessCopy) -> BTreeSet<(&str, &String)> {
     let documents = copy.documents.iter().map(|document| ("document", &document.name));
     let users = copy.users.iter().map(|user| ("user", &user.name));
     robots.chain(documents).chain(users).chain(copy.blocks.iter().map(|block| ("block", &block.account))).collect()
-}
-
-fn needs_level_6(copy: &AccessCopy) -> bool {
-    let mut reduced = copy.clone();
-    drop_level_6_fields(&mut reduced);
-    reduced != *copy
 }
 
 /// The reason to wait for an operator. `last` has the record of the last copy.
@@ -129,11 +115,15 @@ impl Course {
         let target = self.target.site()?;
         let home: AccessCopy = self.source.site()?.ask(Kind::GetAccess(self.get_access())).await?;
         let standby: AccessCopy = target.ask(Kind::GetAccess(self.get_access())).await?;
+        if !home.has_level_7 || !standby.has_level_7 {
+            return Ok(Some(format!(
+                "the other site is below feature level 7: upgrade it to {PREVIOUS_RELEASE} and run flotillactl cluster upgrade \
+                 there, or upgrade it to this version"
+            )));
+        }
+
         let last = self.link.own_pairing().await?;
-        // No confirmation helps against this.
-        let lacks_patterns = (has_extended_patterns(&home) && !standby.has_level_7).then_some(LACKS_PATTERNS);
-        let conflict = obstacle(&last, &home, &standby).filter(|_| !is_confirmed);
-        if let Some(reason) = lacks_patterns.or(conflict) {
+        if let Some(reason) = obstacle(&last, &home, &standby).filter(|_| !is_confirmed) {
             let reason = explain(reason, &home, &standby);
             if let Some(copy) = additions(home.clone(), standby) {
                 target.ask::<()>(Kind::PutAccess(copy)).await?;
@@ -145,16 +135,12 @@ impl Course {
             return Ok(Some(reason));
         }
         let from = home.cluster_id.clone();
-        let home_needs_level_6 = needs_level_6(&home);
-        let home_has_users = !home.users.is_empty();
         self.note_access(&from, INCOMPLETE, &access_hash(standby)).await?;
         target.ask::<()>(Kind::PutAccess(home)).await?;
         let copied: AccessCopy = target.ask(Kind::GetAccess(self.get_access())).await?;
         let to = copied.cluster_id.clone();
-        let has_lost_fields = home_needs_level_6 && !needs_level_6(&copied);
-        let has_lost_users = home_has_users && copied.users.is_empty();
         self.note_access(&from, &to, &access_hash(copied)).await?;
-        Ok(has_lost_fields.then_some(TOO_OLD).or(has_lost_users.then_some(LACKS_USERS)).map(str::to_owned))
+        Ok(None)
     }
 }
 

@@ -19,7 +19,6 @@ use bytes::Bytes;
 use flotilla_client::transfer::Error;
 use flotilla_proto::{
     admin::running::IMAGES_MAX,
-    metadata::ADMISSION_LEVEL,
     oci::RepositoryName,
     wire::{
         metadata::{self as wire, SiteRole},
@@ -84,7 +83,7 @@ impl Link {
     /// Brings this site's record in line with the configuration.
     pub(super) async fn own_pairing(&self) -> Result<wire::Pairing, Error> {
         let rule = &self.rule;
-        let change = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
+        let change = |own: &mut wire::Pairing, _: &wire::Cluster| {
             if own.epoch == 0 && (!rule.failover || own.role() != SiteRole::Leaving) {
                 own.set_role(if rule.is_push { SiteRole::Home } else { SiteRole::Replica });
             }
@@ -93,7 +92,7 @@ impl Link {
             }
             own.url = self.url();
             own.failover = rule.failover;
-            own.copies_access = rule.access && cluster.feature_level >= ADMISSION_LEVEL;
+            own.copies_access = rule.access;
             rule.name().clone_into(&mut own.rule);
             own.repositories.clone_from(&rule.repositories);
             Ok(())
@@ -114,7 +113,7 @@ impl Link {
             let pairing = rule.is_push.then(|| wire::Pairing {
                 repositories: self.patterns(&rule.prefix),
                 copies_access: rule.access,
-                // From earlier releases, this hash stands for `copies_access`.
+                // The previous release would take this hash for `copies_access`.
                 access_hash: Bytes::new(),
                 ..as_seen(own.clone())
             });
@@ -122,9 +121,7 @@ impl Link {
         }
         let theirs = as_seen(met.pairing.unwrap_or_default());
         if rule.failover && met.site.is_empty() || !is_label(&met.site) {
-            return Err(Error::Invalid(
-                "`failover` needs a Flotilla with feature level 5 and without auth.token at the other site".to_owned(),
-            ));
+            return Err(Error::Invalid("`failover` needs a Flotilla without auth.token at the other site".to_owned()));
         }
         if !rule.failover && rule.is_push && (theirs.epoch > own.epoch || own.role() != SiteRole::Home) {
             return Err(Error::Invalid(format!(
@@ -225,11 +222,10 @@ impl Check {
 
         checked.access_has_changed = source.survey.access_hash != before.source.survey.access_hash
             || target.survey.access_hash != before.target.survey.access_hash;
-        // The standby may have further names, so the hashes can differ for good. An earlier release has none.
+        // The standby may have further names, so the hashes can differ for good.
         let names = [&source, &target].map(|now| &now.survey.accounts_hash);
         let names_before = [&before.source, &before.target].map(|earlier| &earlier.survey.accounts_hash);
-        let names_differ = names[0] != names[1] && names.iter().all(|hash| !hash.is_empty());
-        checked.has_new_names = names_differ && names != names_before;
+        checked.has_new_names = names[0] != names[1] && names != names_before;
         checked.access_differs = source.survey.access_hash != target.survey.access_hash;
         if rule.access && !checked.access_differs {
             course

@@ -16,7 +16,6 @@ use flotilla_client::words::duration;
 use flotilla_proto::{
     admin::replication::{Site, SiteOrder, SteerSite, TAKEOVER_MS, TakeoverPlan},
     browse::Time,
-    metadata::ADMISSION_LEVEL,
     wire::metadata::{self as wire, Admission, SiteRole},
 };
 
@@ -110,10 +109,9 @@ pub(crate) async fn confirm(sites: &Sites, rule: &str) -> Result<Site, Error> {
     let id = find(&sites.registry().metadata().view()?, rule)?.id;
     let mono = sites.registry().metadata().view()?.mono()?;
 
-    let accept = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
+    let accept = |own: &mut wire::Pairing, _: &wire::Cluster| {
         let obstacle = match own.admission() {
             _ if is_own(own) || own.version == 0 => "only the rule of another site needs a confirmation",
-            _ if cluster.feature_level < ADMISSION_LEVEL => "upgrade all nodes, then run flotillactl cluster upgrade",
             Admission::Ended => "this pairing has ended: give its rule an account that may pair",
             Admission::ByRight => return Ok(()),
             Admission::Unchecked | Admission::Unconfirmed | Admission::Confirmed => {

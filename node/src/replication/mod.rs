@@ -55,7 +55,7 @@ use crate::{
 };
 use anyhow::Context as _;
 use async_trait::async_trait;
-use flotilla_proto::{metadata::SITES_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 use link::Link;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -120,13 +120,6 @@ impl Replication {
             return Vec::new();
         }
         let Ok(view) = self.metadata.view() else { return Vec::new() };
-        if view
-            .cluster()
-            .is_ok_and(|cluster| self.links.iter().any(|link| cluster.feature_level < runner::needed_level(&link.rule)))
-        {
-            let next = "upgrade all nodes, then run flotillactl cluster upgrade";
-            return vec![format!("replication.rules do not run yet: {next}")];
-        }
         let problem = |rule: flotilla_proto::admin::replication::Rule| match self.has(&rule.name) {
             true => Some(format!("replication {}: {}", rule.name, rule.problem?)),
             false => Some(format!("replication {} {}", rule.name, report::ORPHANED)),
@@ -152,10 +145,9 @@ impl Worker for Sweeper {
         // Another leader may have run a rule meanwhile.
         let known = std::mem::take(&mut self.unknown);
         let mut done = 0;
-        let has_sites_level = metadata.view()?.cluster()?.feature_level >= SITES_LEVEL;
         for (rule, wire::Replication { version, progress, .. }) in records {
             let progress = progress.unwrap_or_default();
-            if has_sites_level && !progress.orphaned {
+            if !progress.orphaned {
                 let progress = Some(wire::ReplicationProgress { orphaned: true, ..progress });
                 metadata.change(wire::SaveReplication { rule, version, progress, changes: Vec::new() }).await?;
                 continue;

@@ -7,7 +7,7 @@ use crate::{
     workers::{Report, Worker},
 };
 use async_trait::async_trait;
-use flotilla_proto::{metadata::ADMISSION_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -27,12 +27,7 @@ impl Worker for PairingReview {
 
     async fn pass(&mut self, _: &CancellationToken) -> anyhow::Result<Report> {
         let mut report = Report::default();
-        let view = self.sites.registry().metadata().view()?;
-        if view.cluster()?.feature_level < ADMISSION_LEVEL {
-            return Ok(report);
-        }
-        let pairings = view.pairings()?;
-        drop(view);
+        let pairings = self.sites.registry().metadata().view()?.pairings()?;
 
         for before in pairings.into_iter().filter(|pairing| !is_own(pairing)) {
             let account = self.access.look_up(&before.account).await?;

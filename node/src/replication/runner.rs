@@ -28,7 +28,7 @@ use async_trait::async_trait;
 use checks::Checks;
 use flotilla_client::transfer::Error;
 use flotilla_proto::{
-    metadata::{EXACT_MIRRORS_LEVEL, REPLICATION_LEVEL, SITES_LEVEL, WORK_MAX},
+    metadata::WORK_MAX,
     oci::{RepositoryName, cosign},
     wire::metadata::{self as wire, TaskState},
 };
@@ -112,7 +112,7 @@ impl Worker for Runner {
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
         let rule = &self.link.rule;
         let level = self.metadata.view()?.cluster()?.feature_level;
-        if level < needed_level(rule) || rule.is_push && !self.metadata.view()?.has_events()? {
+        if rule.is_push && !self.metadata.view()?.has_events()? {
             return Ok(Report::default());
         }
         // A new leader may not have applied the last progress of the leader before it.
@@ -142,16 +142,6 @@ impl Worker for Runner {
             }
         }
         Ok(Report { done, more: false })
-    }
-}
-
-pub(super) fn needed_level(rule: &ReplicationRule) -> u32 {
-    if rule.untagged || rule.follows_source_deletions() {
-        EXACT_MIRRORS_LEVEL
-    } else if rule.failover {
-        SITES_LEVEL
-    } else {
-        REPLICATION_LEVEL
     }
 }
 

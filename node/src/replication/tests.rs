@@ -69,8 +69,7 @@ impl Side {
     }
 
     fn at_level(role: SiteRole, level: u32) -> Self {
-        let store = Arc::new(LocalStore::new());
-        store.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).unwrap();
+        let store = Arc::new(LocalStore::at_level(level));
         let pairing = wire::Pairing {
             id: "r".to_owned(),
             url: "http://other.test".to_owned(),
@@ -236,7 +235,7 @@ async fn the_replica_has_what_its_home_keeps() {
 }
 
 #[tokio::test]
-async fn an_older_site_gets_no_rule_that_it_would_misread() {
+async fn no_access_is_copied_with_a_site_below_level_7() {
     let home = Side::new(SiteRole::Home);
     let standby = Side::at_level(SiteRole::Replica, 6);
     let policy = "rules: []\nretention: [{repositories: '**', exceptrepositories: base, tags: '*', last: 1}]";
@@ -249,12 +248,12 @@ async fn an_older_site_gets_no_rule_that_it_would_misread() {
     let course = Course { target, ..link.course(pairings, 0).unwrap() };
 
     let reason = course.copy_access(true).await.unwrap().unwrap();
-    assert!(reason.contains("upgrade it to feature level 7"), "{reason}");
+    assert!(reason.contains("the other site is below feature level 7: upgrade it"), "{reason}");
     assert_eq!(standby.store.view().unwrap().policy().unwrap(), None);
 
     // The rule can also run at the older site.
     let asked = course.source.site().unwrap().ask::<AccessCopy>(Kind::GetAccess(GetAccess::default())).await;
-    assert!(asked.unwrap_err().to_string().contains("upgrade this site"));
+    assert!(asked.unwrap_err().to_string().contains("this site is too old"));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use flotilla_client::{
     transfer::Error,
 };
 use flotilla_proto::{
-    metadata::{COPIED_TIMES_LEVEL, SITES_LEVEL, UNKNOWN_PUSH_TIME},
+    metadata::UNKNOWN_PUSH_TIME,
     oci::{Digest, Tag},
     wire::metadata as wire,
 };
@@ -28,8 +28,6 @@ const NEVER_PULLED: u64 = 0;
 pub(super) enum SourceTimes {
     /// The target gives each tag the time of its arrival.
     OfArrival,
-    /// Below feature level 6, all tags are ordered like versions.
-    ByNumbers { now: u64 },
     /// `pulls` has the last pull of each tag's image, if the source is a Harbor. They must be read before any copy, because Harbor
     /// counts that as a pull.
     AsFarAsKnown { now: u64, pulls: HashMap<String, u64> },
@@ -41,7 +39,6 @@ impl SourceTimes {
         let task = wire::Task { bulk: true, ..Default::default() };
         match self {
             Self::OfArrival => task,
-            Self::ByNumbers { now } => wire::Task { pushed_wall: Some(now - rank), ..task },
             Self::AsFarAsKnown { now, pulls } => wire::Task {
                 pushed_wall: Some(if is_version(tag.as_str()) { now - rank } else { UNKNOWN_PUSH_TIME }),
                 pulled_wall: pulls.get(tag.as_str()).copied(),
@@ -73,23 +70,10 @@ impl Pair<'_> {
     }
 
     pub(super) async fn source_times(&self, artifacts: &[Artifact]) -> Result<SourceTimes, Error> {
-        let level = self
-            .course
-            .link
-            .sites
-            .registry()
-            .metadata()
-            .view()
-            .and_then(|view| view.cluster())
-            .map_err(failed)?
-            .feature_level;
-        let now = clock::wall_ms();
-        Ok(match level {
-            _ if self.course.is_push => SourceTimes::OfArrival,
-            ..SITES_LEVEL => SourceTimes::OfArrival,
-            SITES_LEVEL..COPIED_TIMES_LEVEL => SourceTimes::ByNumbers { now },
-            COPIED_TIMES_LEVEL.. => SourceTimes::AsFarAsKnown { now, pulls: self.follow_pulls(artifacts).await? },
-        })
+        if self.course.is_push {
+            return Ok(SourceTimes::OfArrival);
+        }
+        Ok(SourceTimes::AsFarAsKnown { now: clock::wall_ms(), pulls: self.follow_pulls(artifacts).await? })
     }
 
     async fn harbor(&self) -> Result<Option<harbor::Api>, Error> {

@@ -8,10 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::{
-        CONTENT_LEVEL, EXTENDED_PATTERNS_LEVEL, LOCAL_USERS_LEVEL, OWNERSHIP_LEVEL, SAFE_ACCESS_LEVEL, WORK_MAX,
-        changes::Change,
-    },
+    metadata::{CONTENT_LEVEL, SAFE_ACCESS_LEVEL, WORK_MAX, changes::Change},
     wire::{metadata as wire, site},
 };
 use prost::Message as _;
@@ -26,7 +23,7 @@ fn content(policy: &wire::Policy) -> &str {
 
 /// The parts of a policy or a document that decide if two sites have the same.
 fn comparable(policy: &wire::Policy) -> wire::Policy {
-    // The text says all, except where a site below feature level 6 has dropped fields.
+    // The text says all, except in a copy that was stored below feature level 6, without some fields. The other site hashes the same.
     let counts_images = |keep: &wire::KeepRules| keep.retention.iter().any(|rule| rule.counts.is_some());
     wire::Policy {
         keep: policy.keep.clone().filter(counts_images),
@@ -37,26 +34,6 @@ fn comparable(policy: &wire::Policy) -> wire::Policy {
         contact: policy.contact.clone(),
         ..Default::default()
     }
-}
-
-/// Below feature level 6, some nodes of this site would drop these fields, and their states would differ.
-pub(crate) fn drop_level_6_fields(copy: &mut site::AccessCopy) {
-    for policy in copy.documents.iter_mut().flat_map(|named| &mut named.document).chain(&mut copy.policy) {
-        policy.suspensions.clear();
-        policy.assignment = None;
-        policy.contact.clear();
-        policy.keep.iter_mut().flat_map(|keep| &mut keep.retention).for_each(|rule| rule.counts = None);
-        for signer in policy.trust.iter_mut().flat_map(|trust| &mut trust.keys).flat_map(|key| &mut key.keyless) {
-            signer.source_repository.clear();
-            signer.source_ref.clear();
-        }
-    }
-}
-
-/// True if a site below feature level 7 would misread a rule, and could then delete images that the rule keeps.
-pub(crate) fn has_extended_patterns(copy: &site::AccessCopy) -> bool {
-    let policies = copy.documents.iter().flat_map(|named| &named.document).chain(&copy.policy);
-    policies.flat_map(|policy| &policy.keep).any(wire::KeepRules::has_extended_patterns)
 }
 
 /// A robot without the fields that differ between sites.
@@ -86,7 +63,7 @@ pub(super) fn read(view: &View, account: &str) -> Result<site::AccessCopy, Error
     let mut copy = site::AccessCopy {
         account: account.to_owned(),
         mono: cluster.mono,
-        has_level_7: cluster.feature_level >= EXTENDED_PATTERNS_LEVEL,
+        has_level_7: cluster.feature_level >= 7,
         policy,
         cluster_id: cluster.store.unwrap_or_default().cluster_id,
         ..Default::default()
@@ -158,9 +135,6 @@ impl Sites {
         }
 
         let level = self.registry.metadata().view()?.cluster()?.feature_level;
-        if level < OWNERSHIP_LEVEL {
-            drop_level_6_fields(&mut home);
-        }
         for policy in home.documents.iter_mut().flat_map(|named| &mut named.document).chain(&mut home.policy) {
             policy.retention_matches_digest_tags &= level >= CONTENT_LEVEL;
             policy.applied_with_auth = policy.applied_with_auth.filter(|_| level >= SAFE_ACCESS_LEVEL);
@@ -246,11 +220,7 @@ impl Sites {
         Ok(lifted)
     }
 
-    /// Does nothing below the feature level of local users. The home notices that, and reports it.
     async fn replace_users(&self, present: Vec<site::NamedUser>, home: Vec<site::NamedUser>) -> Result<(), Error> {
-        if self.registry.metadata().view()?.cluster()?.feature_level < LOCAL_USERS_LEVEL {
-            return Ok(());
-        }
         let by_name = |all: Vec<site::NamedUser>| -> BTreeMap<String, wire::LocalUser> {
             all.into_iter().filter_map(|named| Some((named.name, named.user?))).collect()
         };

@@ -28,7 +28,7 @@ mod survey;
 mod takeover;
 
 pub(crate) use crate::registry::store_check::Depth;
-pub(crate) use access::{drop_level_6_fields, has_extended_patterns, hash as access_hash};
+pub(crate) use access::hash as access_hash;
 pub(crate) use takeover::is_paused_for_lost_home;
 
 use crate::{
@@ -42,6 +42,7 @@ use crate::{
     running::RunningImages,
 };
 use bytes::Bytes;
+use flotilla_proto::metadata::PREVIOUS_RELEASE;
 use flotilla_proto::{
     admin::running::IMAGES_MAX,
     metadata::WORK_MAX,
@@ -247,14 +248,13 @@ impl Sites {
                 .map(nothing)?,
             Ask::GetAccess(asked) => {
                 visitor.ensure_admin()?;
-                let view = self.registry.view().await?;
-                let copy = self.registry.threads().in_turn(move || access::read(&view, &asked.account)).await??;
-                if !asked.knows_level_7 && access::has_extended_patterns(&copy) {
-                    return Err(Error::Conflict(
-                        "the other site has rules that this version would misread: upgrade this site".to_owned(),
-                    ));
+                if !asked.knows_level_7 {
+                    return Err(Error::Conflict(format!(
+                        "this site is too old to copy access with the other one: upgrade it to {PREVIOUS_RELEASE} or later"
+                    )));
                 }
-                copy.encode_to_vec()
+                let view = self.registry.view().await?;
+                self.registry.threads().in_turn(move || access::read(&view, &asked.account)).await??.encode_to_vec()
             }
             Ask::PutAccess(copy) => {
                 self.replace_access(&visitor, &replicated.ok_or(MALFORMED)?, copy).await.map(nothing)?

@@ -14,7 +14,7 @@ use crate::{
     running::RunningImages,
 };
 use flotilla_proto::{
-    metadata::{ADMISSION_LEVEL, HOUR_MS},
+    metadata::HOUR_MS,
     wire::{
         metadata::{self as wire, Admission, SiteRole},
         site,
@@ -169,8 +169,7 @@ impl Sites {
 
         // Without the right, the gate has only let the visitor continue a pairing from an earlier release.
         let has_right = visitor.may_act_for_site(right);
-        // Earlier releases do not send `copies_access`, but have a hash after their first copy.
-        let copies_access = (theirs.copies_access || !theirs.access_hash.is_empty()) && visitor.ensure_admin().is_ok();
+        let copies_access = theirs.copies_access && visitor.ensure_admin().is_ok();
         let is_plain_url = asked.url.len() <= URL_BYTES_MAX && asked.url.bytes().all(|byte| byte.is_ascii_graphic());
 
         let change = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
@@ -201,8 +200,6 @@ impl Sites {
             own.account.clone_from(&account);
             if has_right {
                 own.scope.clone_from(&scope);
-            }
-            if has_right && cluster.feature_level >= ADMISSION_LEVEL {
                 own.set_admission(Admission::ByRight);
                 own.copies_access = copies_access;
                 own.peer_url = if is_plain_url { asked.url.clone() } else { String::new() };

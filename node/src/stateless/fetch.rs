@@ -242,7 +242,6 @@ impl BlockRequest<'_> {
     fn note_failure(&self, peer: &Server, error: &Error) {
         let (time, reason) = match error {
             Error::Stalled | Error::Overtaken => (avoidance::SHORT, error.to_string()),
-            Error::Status(StatusCode::NOT_FOUND) => (avoidance::SHORT, "it is of an earlier release".to_owned()),
             Error::WrongAnswer(_) => (avoidance::LONGEST, error.to_string()),
             Error::Status(StatusCode::MISDIRECTED_REQUEST) => {
                 (avoidance::LONGEST, "the node at this address has another one in stateless.advertise".to_owned())

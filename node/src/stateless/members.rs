@@ -262,7 +262,7 @@ async fn attempt(member: Arc<Server>, request: &MemberRequest, buffered_max: u64
         let refuses_protocol = !knows_protocol && !reply.status.is_success() && !request.is_clients_own();
         let lacks_path = request.is_for_blocks() && reply.status == StatusCode::NOT_FOUND;
         if refuses_protocol || lacks_path {
-            return Err(Error::OldMember);
+            return Err(Error::NotAMember);
         }
 
         let is_offer = reply.headers.contains_key(OFFER);

@@ -48,6 +48,7 @@ use flotilla_client::{
     http::{Client, Settings},
     text,
 };
+use flotilla_proto::metadata::PREVIOUS_RELEASE;
 use members::Members;
 use metrics::{ByteSource, Metrics};
 use parking_lot::Mutex;
@@ -75,8 +76,10 @@ pub(crate) enum Error {
     Overtaken,
     #[error("the owner of the block refers to {0}")]
     Referred(SocketAddr),
-    #[error("the member is of an earlier release")]
-    OldMember,
+    #[error(
+        "the server is no member of version {PREVIOUS_RELEASE} or later: correct stateless.members, or upgrade the members first"
+    )]
+    NotAMember,
     #[error("the server has answered with status {0}")]
     Status(http::StatusCode),
     #[error("the answer is wrong: {0}")]

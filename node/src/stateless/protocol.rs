@@ -6,9 +6,7 @@
 //!    blob, however that is stored, and its checksum travels with it (`checksum`). A member may redirect the node to the bucket.
 //!    A peer may refer it to another peer, if the request has the header [`ASKER`].
 //!
-//! The versions need not match. A member of an earlier release answers a client's request with the bytes, which are passed on. It
-//! answers a request with a ticket with 404, as does a peer of an earlier release, and the node then asks another server. That is why
-//! this release says 410 if the blob of a ticket is gone. Members still serve the nodes of 0.3.0 (`http::v2::layouts`).
+//! If the blob of a valid ticket is gone, the answer is 410. After a 404, the node asks another server.
 
 use super::tree::BlockName;
 use crate::checksums::BLOCK;
@@ -45,8 +43,6 @@ pub(crate) enum Wants {
     /// A redirect to the bucket, if the member's settings allow one. Otherwise the bytes.
     Redirect,
     Bytes,
-    /// Nodes of 0.3.0 ask for this in place of an offer.
-    Layout,
 }
 
 impl Wants {
@@ -55,14 +51,13 @@ impl Wants {
             Self::Offer => "offer",
             Self::Redirect => "redirect",
             Self::Bytes => "bytes",
-            Self::Layout => "layout",
         })
     }
 
     /// `None` unless the request comes from a stateless node.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
         let value = headers.get(STATELESS)?;
-        let known = [Self::Offer, Self::Redirect, Self::Layout].into_iter().find(|wants| wants.header_value() == value);
+        let known = [Self::Offer, Self::Redirect].into_iter().find(|wants| wants.header_value() == value);
         // Every version can use the bytes.
         Some(known.unwrap_or(Self::Bytes))
     }
@@ -82,8 +77,6 @@ pub(crate) enum Part {
     Offer,
     /// `<id>.<offset>`, with the id of the offer.
     Block(BlockName),
-    /// Any other text. Nodes of 0.3.0 ask for `layout`, or for the id of an object.
-    OfLayout(String),
 }
 
 impl BlocksTarget {
@@ -93,7 +86,7 @@ impl BlocksTarget {
         let part = match last.split_once('.') {
             Some((id, offset)) => Part::Block(BlockName { blob_id: id.to_owned(), offset: offset.parse().ok()? }),
             None if last == "offer" => Part::Offer,
-            None => Part::OfLayout(last.to_owned()),
+            None => return None,
         };
         Some(Self { repository: repository.parse().ok()?, digest: digest.parse().ok()?, part })
     }
@@ -102,7 +95,6 @@ impl BlocksTarget {
         let last = match &self.part {
             Part::Offer => "offer",
             Part::Block(block) => &format!("{}.{}", block.blob_id, block.offset),
-            Part::OfLayout(last) => last,
         };
         format!("{BLOCKS_PATH}{}/{}/{last}", self.repository, self.digest)
     }

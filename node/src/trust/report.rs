@@ -21,7 +21,7 @@ pub(crate) struct Report {
     pub(crate) digest: Digest,
 }
 
-/// The texts that become terms. Nodes of release 9f36b9c3 also look for packages among them, and for the last part of their names.
+/// The texts that become terms. They are stored with a report, so they must not change.
 fn search_names(finding: &Finding) -> [&str; 3] {
     [&finding.id, &finding.package, finding.package.rsplit([':', '/']).next().unwrap_or_default()]
 }

@@ -95,9 +95,7 @@ pub fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> Markup 
                     small {
                         "Frees up to " (size(deletion.freed))
                         @if let Some(at) = deletion.freed_at { " in " (until(at)) } @else { " after garbage collection resumes" }
-                        ". Attached signatures and SBOMs are also deleted"
-                        @if !deletion.takes_signatures { ", unless they are tagged" }
-                        ". Layers shared with other images are kept."
+                        ". Attached signatures and SBOMs are also deleted. Layers shared with other images are kept."
                     }
                 }
                 @for image in &free { input type="hidden" name="image" value=(image.digest); }

@@ -294,7 +294,7 @@ components:
     platform: {name: platform, in: query, schema: {type: string}, description: Digest of a manifest in the index.}
     reference: {name: reference, in: query, required: true, schema: {type: array, items: {type: string}}, description: Tags or digests.}
   schemas:
-    Order: {type: string, enum: [pushed, name, version, size, pulled], default: pushed, description: 'Sort order. Falls back to name for pushed below feature level 3, and for version, size and pulled with more than 10,000 items.'}
+    Order: {type: string, enum: [pushed, name, version, size, pulled], default: pushed, description: 'Sort order. Falls back to name for version, size and pulled with more than 10,000 items.'}
     Next: {type: [string, 'null'], description: Cursor of the next page; null on the last one. A short page need not be the last.}
     Kind: {type: string, enum: [image, chart, build cache, model, SBOM, provenance, attestation, signature, artifact, unknown]}
     Errors:
@@ -382,7 +382,7 @@ components:
         tags: {type: integer}
         size: {type: integer, description: 'Total size of its blobs and manifests. Other repositories may share blobs.'}
         used: {type: [integer, 'null'], description: 'Quota usage, which is the size of the blobs that its images reference. Null until calculated.'}
-        pulls: {type: integer, description: 'Pulls since feature level 5. Can lag by up to five minutes.'}
+        pulls: {type: integer, description: 'Number of pulls. Can lag by up to five minutes.'}
         created: {type: string, format: date-time}
         pushed: {$ref: '#/components/schemas/Stamp'}
         pulled: {$ref: '#/components/schemas/Pulled'}

@@ -176,30 +176,6 @@ components:
       - unknown
       - blocked
       type: string
-    OpAffected:
-      description: Images with a finding.
-      properties:
-        images:
-          items:
-            $ref: '#/components/schemas/OpCase'
-          type: array
-        next:
-          type:
-          - string
-          - 'null'
-        uncertain:
-          format: uint64
-          minimum: 0
-          type: integer
-        unscanned:
-          default: 0
-          format: uint64
-          minimum: 0
-          type: integer
-      required:
-      - images
-      - uncertain
-      type: object
     OpAttached:
       properties:
         artifact_type:
@@ -1506,37 +1482,6 @@ components:
       - images
       - order
       type: object
-    OpImportRobot:
-      additionalProperties: false
-      description: |-
-        Creates or updates a robot with the name and the secret that it has at Harbor. The answer is false, and nothing changes, if a
-        robot of this name has got its secret here.
-      properties:
-        allow:
-          description: Its rights, like `pay/**:pull,push`.
-          items:
-            type: string
-          type: array
-        expires:
-          anyOf:
-          - $ref: '#/components/schemas/OpTime'
-          - type: 'null'
-          description: End of its secret; `None` if that has no end. `robots.maxlife` of the policy shortens it.
-        hash:
-          $ref: '#/components/schemas/OpPassword'
-          description: The column `secret` of Harbor's table `robot`.
-        name:
-          description: The name with which it logs in, like `robot$pay+ci`.
-          type: string
-        salt:
-          $ref: '#/components/schemas/OpPassword'
-          description: The column `salt`.
-      required:
-      - name
-      - allow
-      - hash
-      - salt
-      type: object
     OpImportedUsers:
       description: The result of an import.
       properties:
@@ -2229,7 +2174,7 @@ components:
       description: The overview.
       properties:
         days:
-          description: The last 90 days as far as they are recorded, oldest first. Empty below feature level 6.
+          description: The last 90 days as far as they are recorded, oldest first.
           items:
             $ref: '#/components/schemas/OpDay'
           type: array
@@ -3780,7 +3725,7 @@ components:
           - 'null'
         problems:
           default: []
-          description: All problems of the cluster and its nodes, the most important first. Versions up to 0.2.0 do not send them.
+          description: All problems of the cluster and its nodes, the most important first.
           items:
             $ref: '#/components/schemas/OpProblem'
           type: array
@@ -4521,56 +4466,6 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Moves a cached tag to its present image at the upstream, without waiting for `proxy.minage`. The answer is the digest.
-  /operations/AddHarborWebhook:
-    post:
-      description: Needs the permission `own` for `namespace`.
-      operationId: opAddHarborWebhook
-      requestBody:
-        content:
-          application/json:
-            schema:
-              additionalProperties: false
-              properties:
-                authorization:
-                  anyOf:
-                  - $ref: '#/components/schemas/OpPassword'
-                  - type: 'null'
-                  description: Value of the header `Authorization`. It is never shown.
-                events:
-                  default: []
-                  description: '`push`, `delete` or both; empty for both.'
-                  items:
-                    type: string
-                  type: array
-                format:
-                  $ref: '#/components/schemas/OpHarborFormat'
-                  default: default
-                  description: Which of Harbor's formats to send.
-                name:
-                  description: Name of the webhook.
-                  type: string
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-                url:
-                  $ref: '#/components/schemas/OpPassword'
-                  description: Address of the receiver. Only its host is ever shown.
-              required:
-              - namespace
-              - name
-              - url
-              type: object
-        required: true
-      responses:
-        '200':
-          content:
-            application/json:
-              schema:
-                type: 'null'
-          description: Success
-        default:
-          $ref: '#/components/responses/Errors'
-      summary: Like [`AddWebhook`], for a receiver that expects the events of Harbor.
   /operations/AddUser:
     post:
       description: Needs a place in `admins` of the policy.
@@ -4636,6 +4531,11 @@ paths:
                   items:
                     type: string
                   type: array
+                format:
+                  anyOf:
+                  - $ref: '#/components/schemas/OpHarborFormat'
+                  - type: 'null'
+                  description: Send events in one of Harbor's formats, which have only `push` and `delete`.
                 name:
                   description: Name of the webhook.
                   type: string
@@ -5082,7 +4982,7 @@ paths:
           description: Success
         default:
           $ref: '#/components/responses/Errors'
-      summary: Moves a repository with all its content to the trash. A cached one, and any below feature level 5, is deleted for good.
+      summary: Moves a repository with all its content to the trash. A cached one is deleted for good.
   /operations/DeleteRobot:
     post:
       description: Needs the permission `manage`, and a password in place of a stored login.
@@ -5294,37 +5194,6 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for everything that keeps a manifest, a blob or an object of the store.
-  /operations/FindAffected:
-    post:
-      description: Needs access to a repository.
-      operationId: opFindAffected
-      requestBody:
-        content:
-          application/json:
-            schema:
-              additionalProperties: false
-              properties:
-                cursor:
-                  default: ''
-                  description: '`next` of the page before; empty for the first.'
-                  type: string
-                finding:
-                  description: Like `CVE-2024-3094`.
-                  type: string
-              required:
-              - finding
-              type: object
-        required: true
-      responses:
-        '200':
-          content:
-            application/json:
-              schema:
-                $ref: '#/components/schemas/OpAffected'
-          description: Success
-        default:
-          $ref: '#/components/responses/Errors'
-      summary: Asks for a page of the images that have a finding.
   /operations/ForgetSource:
     post:
       description: Needs a place in `admins` of the policy.
@@ -5369,8 +5238,14 @@ paths:
                   type:
                   - integer
                   - 'null'
+                event:
+                  description: Only this kind, like `push`; empty for all.
+                  type: string
                 namespace:
                   description: Name of the namespace.
+                  type: string
+                text:
+                  description: Only events whose author or text contains this, in any letter case.
                   type: string
               required:
               - namespace
@@ -5385,7 +5260,7 @@ paths:
           description: Success
         default:
           $ref: '#/components/responses/Errors'
-      summary: Asks for 100 events of a namespace.
+      summary: Asks for 100 events of a namespace, newest first.
   /operations/GetAuditMarks:
     post:
       description: Needs a place in `admins` or `auditors` of the policy.
@@ -5515,6 +5390,16 @@ paths:
             schema:
               additionalProperties: false
               properties:
+                before:
+                  description: With `newest_first`, only events with a lower cursor are returned.
+                  format: uint64
+                  minimum: 0
+                  type:
+                  - integer
+                  - 'null'
+                newest_first:
+                  description: Begins with the newest event, and goes back to `since`. For older ones, send the answer's `cursor` as `before`.
+                  type: boolean
                 repository:
                   description: Pattern of repository names, like `team/**`; `None` for all.
                   type:
@@ -5660,7 +5545,7 @@ paths:
           description: Success
         default:
           $ref: '#/components/responses/Errors'
-      summary: Asks for the last 20 versions of the policy, newest first. They are recorded from feature level 6 on.
+      summary: Asks for the last 20 versions of the policy, newest first.
   /operations/GetProxy:
     post:
       description: Needs a place in `admins` or `auditors` of the policy.
@@ -5682,48 +5567,6 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the state of the pull-through cache.
-  /operations/GetRecentEvents:
-    post:
-      description: Needs a place in `admins` or `auditors` of the policy.
-      operationId: opGetRecentEvents
-      requestBody:
-        content:
-          application/json:
-            schema:
-              additionalProperties: false
-              properties:
-                before:
-                  default: null
-                  description: Only events with a lower cursor are returned.
-                  format: uint64
-                  minimum: 0
-                  type:
-                  - integer
-                  - 'null'
-                repository:
-                  default: null
-                  description: Pattern of repository names, like `team/**`.
-                  type:
-                  - string
-                  - 'null'
-                since:
-                  default: null
-                  description: 'The start of the period: a cursor, a time in UTC like `2026-01-31T08:00`, or an age like `1h`.'
-                  type:
-                  - string
-                  - 'null'
-              type: object
-        required: true
-      responses:
-        '200':
-          content:
-            application/json:
-              schema:
-                $ref: '#/components/schemas/OpEvents'
-          description: Success
-        default:
-          $ref: '#/components/responses/Errors'
-      summary: Asks for stored events, newest first, at most 1,000 at a time. For older ones, send the answer's `cursor` as `before`.
   /operations/GetReplication:
     post:
       description: Needs a place in `admins` or `auditors` of the policy.
@@ -5877,49 +5720,6 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the usage of a namespace and of its parts.
-  /operations/ImportHarborRobot:
-    post:
-      description: Needs a place in `admins` of the policy.
-      operationId: opImportHarborRobot
-      requestBody:
-        content:
-          application/json:
-            schema:
-              additionalProperties: false
-              properties:
-                dry_run:
-                  default: false
-                  description: Only check it.
-                  type: boolean
-                namespace:
-                  default: null
-                  description: |-
-                    The namespace of its project, whose owners can then manage it. It can have no rights elsewhere. `None` for a system
-                    robot, which only operators and admins manage.
-                  type:
-                  - string
-                  - 'null'
-                robot:
-                  $ref: '#/components/schemas/OpImportRobot'
-                  default:
-                    allow: []
-                    expires: null
-                    hash: ''
-                    name: ''
-                    salt: ''
-                  description: The robot.
-              type: object
-        required: true
-      responses:
-        '200':
-          content:
-            application/json:
-              schema:
-                type: boolean
-          description: Success
-        default:
-          $ref: '#/components/responses/Errors'
-      summary: Like [`ImportRobot`], for a robot that may belong to a project, and with a dry run.
   /operations/ImportRobot:
     post:
       description: Needs a place in `admins` of the policy.
@@ -5935,6 +5735,9 @@ paths:
                   items:
                     type: string
                   type: array
+                dry_run:
+                  description: Only check it.
+                  type: boolean
                 expires:
                   anyOf:
                   - $ref: '#/components/schemas/OpTime'
@@ -5946,6 +5749,13 @@ paths:
                 name:
                   description: The name with which it logs in, like `robot$pay+ci`.
                   type: string
+                namespace:
+                  description: |-
+                    The namespace of its project, whose owners can then manage it. It can have no rights elsewhere. `None` for a system
+                    robot, which only operators and admins manage.
+                  type:
+                  - string
+                  - 'null'
                 salt:
                   $ref: '#/components/schemas/OpPassword'
                   description: The column `salt`.
@@ -6825,48 +6635,6 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Gives a robot a new secret.
-  /operations/SearchActivity:
-    post:
-      description: Needs the permission `own` for `namespace`.
-      operationId: opSearchActivity
-      requestBody:
-        content:
-          application/json:
-            schema:
-              additionalProperties: false
-              properties:
-                cursor:
-                  default: null
-                  description: '`next` of the page before.'
-                  format: uint64
-                  minimum: 0
-                  type:
-                  - integer
-                  - 'null'
-                event:
-                  default: ''
-                  description: Only this kind, like `push`; empty for all.
-                  type: string
-                namespace:
-                  default: ''
-                  description: Name of the namespace.
-                  type: string
-                text:
-                  default: ''
-                  description: Only events whose author or text contains this, in any letter case.
-                  type: string
-              type: object
-        required: true
-      responses:
-        '200':
-          content:
-            application/json:
-              schema:
-                $ref: '#/components/schemas/OpActivity'
-          description: Success
-        default:
-          $ref: '#/components/responses/Errors'
-      summary: Asks for 100 events of a namespace that pass a filter, newest first.
   /operations/SearchFindings:
     post:
       description: Needs access to a repository.

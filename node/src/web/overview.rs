@@ -136,7 +136,7 @@ fn security(frame: &Frame, security: &Security) -> Markup {
 
 fn history(recorded: &[Day]) -> Markup {
     let Some((first, newest)) = recorded.first().zip(recorded.last()) else {
-        return html! { p.card.text.soft { "No data yet. Charts appear after the first push at feature level 6 or later." } };
+        return html! { p.card.text.soft { "No data yet. Charts appear after the first push." } };
     };
     let mut days = sample_history::before(first);
     let has_samples = !days.is_empty();

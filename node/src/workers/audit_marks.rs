@@ -8,7 +8,7 @@ use crate::{
 };
 use anyhow::Context;
 use async_trait::async_trait;
-use flotilla_proto::{audit::End, metadata::EVENTS_LEVEL, wire::metadata as wire};
+use flotilla_proto::{audit::End, wire::metadata as wire};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
@@ -47,11 +47,11 @@ impl AuditMarks {
         Ok(marked.context("cannot record the last line of the audit log")?.count)
     }
 
-    /// True if the state does not have this line or a later one, and can take a mark.
+    /// True if the state does not have this line or a later one.
     fn is_news(&self, end: &End) -> Result<bool, Error> {
         let view = self.metadata.view()?;
         let marked = view.audit_mark(&end.log.to_be_bytes())?.map_or(0, |mark| mark.line);
-        Ok(marked < end.number && view.cluster()?.feature_level >= EVENTS_LEVEL)
+        Ok(marked < end.number)
     }
 }
 
@@ -68,10 +68,7 @@ impl Worker for AuditMarks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        config,
-        metadata::{Command, local::LocalStore},
-    };
+    use crate::{config, metadata::local::LocalStore};
     use flotilla_proto::audit::{Line, hash};
     use prometheus_client::registry::Registry;
 
@@ -89,8 +86,6 @@ mod tests {
         let leave = || async { marks.leave(LEADER_WAIT).await.unwrap() };
         assert_eq!(leave().await, 0, "no line");
         write(2).await;
-        assert_eq!(leave().await, 0, "feature level 1");
-        metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: EVENTS_LEVEL })).unwrap();
         let applied = [leave().await, leave().await];
         write(1).await;
         assert_eq!((applied, leave().await), ([1, 0], 1));

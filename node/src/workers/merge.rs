@@ -7,7 +7,7 @@ use crate::{
 };
 use anyhow::Context as _;
 use async_trait::async_trait;
-use flotilla_proto::{metadata::LARGE_BLOBS_LEVEL, wire::metadata::GcMode};
+use flotilla_proto::wire::metadata::GcMode;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
@@ -35,7 +35,7 @@ impl BlobMerger {
         let can_write = !self.registry.settings().read_only && metadata.degraded().is_none();
         // While collection is paused, the old objects would stay beside each copy.
         let is_collecting = view.gc()?.1.mode() == GcMode::On;
-        Ok(can_write && view.cluster()?.feature_level >= LARGE_BLOBS_LEVEL && is_collecting)
+        Ok(can_write && is_collecting)
     }
 
     /// Slows a body down to the rate. It fails when the node stops, so that the merge cleans up after itself.

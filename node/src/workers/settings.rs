@@ -41,13 +41,12 @@ pub trait Setting: Send + 'static {
 pub struct Replicated<S> {
     metadata: Arc<dyn MetadataStore>,
     setting: S,
-    has_warned: bool,
 }
 
 impl<S: Setting> Replicated<S> {
     /// Creates the worker.
     pub fn new(metadata: Arc<dyn MetadataStore>, setting: S) -> Self {
-        Self { metadata, setting, has_warned: false }
+        Self { metadata, setting }
     }
 
     /// Waits until the state suffices. Call it before the node serves. The leader writes its own setting.
@@ -63,11 +62,7 @@ impl<S: Setting> Replicated<S> {
                 return Ok(());
             }
             if S::WAIT_MAX.is_some_and(|limit| begun.elapsed() >= limit) {
-                warn!(
-                    "the cluster does not use the {} of this node: write the same ones on all nodes, and run flotillactl \
-                     cluster upgrade if all nodes have this version",
-                    S::WHAT
-                );
+                warn!("the cluster does not use the {} of this node: write the same ones on all nodes", S::WHAT);
                 return Ok(());
             }
             match written {
@@ -87,15 +82,6 @@ impl<S: Setting> Worker for Replicated<S> {
 
     async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
         let Some(change) = self.setting.change(&self.metadata.view()?)? else { return Ok(Report::default()) };
-        if !S::Command::ROW.is_known_at(self.metadata.view()?.cluster()?.feature_level) {
-            if !std::mem::replace(&mut self.has_warned, true) {
-                warn!(
-                    "the {} have no effect until all nodes have this version: run flotillactl cluster upgrade then",
-                    S::WHAT
-                );
-            }
-            return Ok(Report::default());
-        }
         self.metadata.change(change).await?;
         info!("the cluster now uses the {} of this node's configuration", S::WHAT);
         Ok(Report { done: 1, more: false })

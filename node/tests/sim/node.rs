@@ -136,7 +136,7 @@ impl Node {
             log,
             link: network::link(world),
             threads: Threads::Caller,
-            upgrade_new: false,
+            first_level_max: flotilla_proto::metadata::MINIMUM_LEVEL,
             ..Options::default()
         }
     }

@@ -161,6 +161,13 @@ pub struct ImportRobot {
     pub hash: Password,
     /// The column `salt`.
     pub salt: Password,
+    /// The namespace of its project, whose owners can then manage it. It can have no rights elsewhere. `None` for a system
+    /// robot, which only operators and admins manage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// Only check it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }
 
 impl ImportRobot {
@@ -172,26 +179,6 @@ impl ImportRobot {
             name.contains(|letter: char| letter.is_ascii_uppercase()) && name.contains(['-', '_', '.']);
         let is_foreign = name.contains(['$', '+', '@', '#']) || has_capital_prefix;
         name.len() <= 255 && is_foreign && name.chars().all(is_allowed)
-    }
-}
-
-/// Like [`ImportRobot`], for a robot that may belong to a project, and with a dry run.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(default, deny_unknown_fields)]
-pub struct ImportHarborRobot {
-    /// The robot.
-    pub robot: ImportRobot,
-    /// The namespace of its project, whose owners can then manage it. It can have no rights elsewhere. `None` for a system
-    /// robot, which only operators and admins manage.
-    pub namespace: Option<String>,
-    /// Only check it.
-    pub dry_run: bool,
-}
-
-impl From<ImportRobot> for ImportHarborRobot {
-    fn from(robot: ImportRobot) -> Self {
-        Self { robot, namespace: None, dry_run: false }
     }
 }
 

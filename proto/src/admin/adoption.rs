@@ -6,7 +6,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub struct GetAdoption {}
+pub struct GetAdoption {
+    /// Adds the [`List`], in order to show it to the operator.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub review: bool,
+}
 
 /// Asks for another pass. It has ended when [`Adoption::done`] has reached `wanted` of the answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,34 +27,15 @@ pub struct RunAdoption {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CommitAdoption {
-    /// Accepts the [`List`] if this node has last shown the same one, for [`ReviewAdoption`] or a refused commit.
+    /// Gives up the [`List`] with this hash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accept: Option<String>,
+    /// Gives up the [`List`] that this node has last shown for a review.
     #[serde(default)]
     pub accept_loss: bool,
 }
 
-/// Asks for the state of the adoption with its [`List`], in order to show that to the operator.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct ReviewAdoption {}
-
-/// Ends the adoption like [`CommitAdoption`], and gives up a [`List`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct AcceptAdoption {
-    /// [`List::hash`]
-    pub hash: String,
-}
-
-impl AcceptAdoption {
-    /// Accepts the list with this hash.
-    pub fn new(hash: String) -> Self {
-        Self { hash }
-    }
-}
-
-/// Chooses a side for a name, and asks for a pass without deletes like [`RunAdoption`]. Needs feature level 5.
+/// Chooses a side for a name, and asks for a pass without deletes like [`RunAdoption`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -111,7 +96,7 @@ pub struct Adoption {
     pub cleans_in_ms: Option<u64>,
     /// Progress of the running pass, or else the result of the last one.
     pub report: Report,
-    /// Only in the answer to a commit, and to [`ReviewAdoption`] between passes.
+    /// Only in the answer to a commit, and to a review between passes.
     pub list: Option<List>,
 }
 
@@ -151,8 +136,8 @@ pub struct Finding {
     pub problem: String,
     /// True if it is not adopted.
     pub is_left: bool,
-    /// `None` from an older version.
-    pub kind: Option<Kind>,
+    /// Its meaning for the commit.
+    pub kind: Kind,
     /// Up to 10 tags of a manifest that is not adopted.
     pub tags: Vec<String>,
 }
@@ -175,13 +160,13 @@ pub enum Kind {
 impl Report {
     /// One line for each finding, with what is left behind last.
     pub fn lines(&self) -> Vec<String> {
-        let line = |Finding { name, problem, is_left, kind, tags }: &Finding| {
+        let line = |Finding { name, problem, kind, tags, .. }: &Finding| {
             let tags = if tags.is_empty() { String::new() } else { format!(" (tags {})", tags.join(", ")) };
             let label = match kind {
-                Some(Kind::Conflict) => "conflict",
-                Some(Kind::ChangedHere) => "changed",
-                _ if *is_left => "left",
-                _ => "note",
+                Kind::Conflict => "conflict",
+                Kind::ChangedHere => "changed",
+                Kind::Left => "left",
+                Kind::Note => "note",
             };
             format!("{label}: {name}{tags}: {problem}")
         };

@@ -3,14 +3,11 @@
 
 use super::access::{
     self, ApplyPolicy, CheckAccess, CheckPatterns, CreateRobot, DeleteRobot, EditRobot, EndLogins, GetCaller,
-    GetPolicy, ImportHarborRobot, ImportRobot, ListExpiringRobots, ListLogins, ListRobots, PlanPolicy, RotateRobot,
-    TestAccess,
+    GetPolicy, ImportRobot, ListExpiringRobots, ListLogins, ListRobots, PlanPolicy, RotateRobot, TestAccess,
 };
 use super::accounts::{self, BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount};
 use super::addresses::{Addresses, GetAddresses};
-use super::adoption::{
-    AcceptAdoption, Adoption, CommitAdoption, GetAdoption, ResolveAdoption, ReviewAdoption, RunAdoption,
-};
+use super::adoption::{Adoption, CommitAdoption, GetAdoption, ResolveAdoption, RunAdoption};
 use super::certificate::RetryCertificate;
 use super::findings::{Ranking, SearchFindings};
 use super::keeping::{
@@ -18,11 +15,11 @@ use super::keeping::{
 };
 use super::load::{GetLoad, Load};
 use super::namespaces::{
-    self, AddHarborWebhook, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace,
-    ListNamespaces, ListWebhooks, PlanNamespace, TestWebhook,
+    self, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces,
+    ListWebhooks, PlanNamespace, TestWebhook,
 };
 use super::operations::{Need, Operation, Subject as _};
-use super::overview::{self, DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers, SearchActivity};
+use super::overview::{self, DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers};
 use super::own_access::{GetOwnAccess, OwnAccess};
 use super::ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace};
 use super::purge::{EmptyTrash, Purge, PurgeImage, PurgeSecondStore};
@@ -39,7 +36,7 @@ use super::{
     Undeleted, Upgrade, Verification, Verify, Why, Workers,
 };
 use crate::browse::{Image, Images, Order, Repositories};
-use crate::trust::{Affected, ImageState};
+use crate::trust::ImageState;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// A request, and the type of its response.
@@ -133,7 +130,6 @@ asks! {
     GetProxy => CacheStatus, reads, [Audit];
     PurgeProxy => Purged, changes, [Admin];
     GetEvents => Events, reads, [Audit];
-    GetRecentEvents => Events, reads, [Audit];
     GetAuditMarks => Vec<AuditMark>, reads, [Audit];
     TakeStore => Decided, changes, [Cluster];
     YieldStore => Decided, changes, [Cluster];
@@ -170,12 +166,9 @@ asks! {
     GetAdoption => Adoption, reads, [Cluster];
     RunAdoption => Adoption, changes, [Cluster];
     CommitAdoption => Adoption, changes, [Cluster];
-    ReviewAdoption => Adoption, reads, [Cluster];
     ResolveAdoption => Adoption, changes, [Cluster];
-    AcceptAdoption => Adoption, changes, [Cluster];
     GetReplication => Replication, reads, [Audit];
     SteerReplication => Replication, changes, [Admin];
-    FindAffected => Affected, reads, [List];
     AcceptTag => String, changes, [Admin];
     GetWorkers => Workers, reads, [Cluster];
     GetLoad => Load, reads, [Cluster];
@@ -214,7 +207,6 @@ asks! {
     GetOverview => overview::Overview, reads, [Login, List];
     DescribeNamespaces => overview::NamespaceTable, reads, [Login, List];
     ListMembers => accounts::AccessList, reads, [OwnNamespace(namespace)];
-    SearchActivity => namespaces::Activity, reads, [OwnNamespace(namespace)];
     GetPolicyHistory => Vec<overview::PolicyVersion>, reads, [Audit];
     ImportRobot => bool, changes, [Admin];
     GetStorage => Storage, reads, [Audit];
@@ -229,8 +221,6 @@ asks! {
     ImportUsers => ImportedUsers, changes, [Admin];
     EditRobot => access::Robot, changes, [Manage];
     ListExpiringRobots => Vec<String>, reads, [Manage];
-    ImportHarborRobot => bool, changes, [Admin];
-    AddHarborWebhook => (), changes, [OwnNamespace(namespace)];
 }
 
 impl Ask {
@@ -244,7 +234,7 @@ impl Ask {
             Self::PurgeImage(purge) => !purge.dry_run,
             Self::EmptyTrash(purge) => !purge.dry_run,
             Self::PurgeSecondStore(purge) => !purge.dry_run,
-            Self::ImportHarborRobot(import) => !import.dry_run,
+            Self::ImportRobot(import) => !import.dry_run,
             Self::ImportUsers(import) => !import.dry_run,
             other => other.operation().changes,
         }
@@ -387,7 +377,7 @@ pub struct DeleteImage {
     pub reference: String,
 }
 
-/// Moves a repository with all its content to the trash. A cached one, and any below feature level 5, is deleted for good.
+/// Moves a repository with all its content to the trash. A cached one is deleted for good.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -500,18 +490,6 @@ pub struct AcceptTag {
     pub image: String,
 }
 
-/// Asks for a page of the images that have a finding.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct FindAffected {
-    /// Like `CVE-2024-3094`.
-    pub finding: String,
-    /// `next` of the page before; empty for the first.
-    #[serde(default)]
-    pub cursor: String,
-}
-
 /// Asks for stored events, at most 1,000 at a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -524,19 +502,12 @@ pub struct GetEvents {
     /// Pattern of repository names, like `team/**`; `None` for all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repository: Option<String>,
-}
-
-/// Asks for stored events, newest first, at most 1,000 at a time. For older ones, send the answer's `cursor` as `before`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(default, deny_unknown_fields)]
-pub struct GetRecentEvents {
-    /// The start of the period: a cursor, a time in UTC like `2026-01-31T08:00`, or an age like `1h`.
-    pub since: Option<String>,
-    /// Only events with a lower cursor are returned.
+    /// Begins with the newest event, and goes back to `since`. For older ones, send the answer's `cursor` as `before`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub newest_first: bool,
+    /// With `newest_first`, only events with a lower cursor are returned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<u64>,
-    /// Pattern of repository names, like `team/**`.
-    pub repository: Option<String>,
 }
 
 /// Asks for the last known line of each audit log.

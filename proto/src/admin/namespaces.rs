@@ -103,13 +103,19 @@ pub struct ApplyNamespace {
     pub removes: Option<u64>,
 }
 
-/// Asks for 100 events of a namespace.
+/// Asks for 100 events of a namespace, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetActivity {
     /// Name of the namespace.
     pub namespace: String,
+    /// Only this kind, like `push`; empty for all.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub event: String,
+    /// Only events whose author or text contains this, in any letter case.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub text: String,
     /// `next` of the page before.
     pub cursor: Option<u64>,
 }
@@ -163,41 +169,12 @@ pub struct AddWebhook {
     /// Send chat messages in place of events.
     #[serde(default)]
     pub chat: bool,
+    /// Send events in one of Harbor's formats, which have only `push` and `delete`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<HarborFormat>,
     /// Some of `push`, `delete`, `finding`, `blocked`, `quota`, `retention` and `settings`; empty for all.
     #[serde(default)]
     pub events: Vec<String>,
-}
-
-/// Like [`AddWebhook`], for a receiver that expects the events of Harbor.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct AddHarborWebhook {
-    /// Name of the namespace.
-    pub namespace: String,
-    /// Name of the webhook.
-    pub name: String,
-    /// Address of the receiver. Only its host is ever shown.
-    pub url: Password,
-    /// Value of the header `Authorization`. It is never shown.
-    pub authorization: Option<Password>,
-    /// Which of Harbor's formats to send.
-    #[serde(default)]
-    pub format: HarborFormat,
-    /// `push`, `delete` or both; empty for both.
-    #[serde(default)]
-    pub events: Vec<String>,
-}
-
-impl AddHarborWebhook {
-    /// The events that Harbor's formats have.
-    pub const EVENTS: [&str; 2] = ["push", "delete"];
-
-    /// The same webhook in one of Harbor's formats. `chat` is ignored.
-    pub fn new(webhook: AddWebhook, format: HarborFormat) -> Self {
-        let AddWebhook { namespace, name, url, authorization, events, chat: _ } = webhook;
-        Self { namespace, name, url, authorization, format, events }
-    }
 }
 
 /// The payload formats of Harbor's webhooks.
@@ -210,6 +187,11 @@ pub enum HarborFormat {
     Default,
     /// Events like `harbor.artifact.pushed`.
     CloudEvents,
+}
+
+impl HarborFormat {
+    /// The events that these formats have.
+    pub const EVENTS: [&str; 2] = ["push", "delete"];
 }
 
 /// Deletes a webhook.

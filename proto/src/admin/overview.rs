@@ -21,7 +21,7 @@ pub struct Overview {
     pub health: Option<Health>,
     /// Findings and blocked images.
     pub security: Security,
-    /// The last 90 days as far as they are recorded, oldest first. Empty below feature level 6.
+    /// The last 90 days as far as they are recorded, oldest first.
     pub days: Vec<Day>,
     /// The five largest namespaces.
     pub largest: Vec<NamespaceUsage>,
@@ -158,22 +158,7 @@ pub struct ListMembers {
     pub namespace: String,
 }
 
-/// Asks for 100 events of a namespace that pass a filter, newest first.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(default, deny_unknown_fields)]
-pub struct SearchActivity {
-    /// Name of the namespace.
-    pub namespace: String,
-    /// Only this kind, like `push`; empty for all.
-    pub event: String,
-    /// Only events whose author or text contains this, in any letter case.
-    pub text: String,
-    /// `next` of the page before.
-    pub cursor: Option<u64>,
-}
-
-/// Asks for the last 20 versions of the policy, newest first. They are recorded from feature level 6 on.
+/// Asks for the last 20 versions of the policy, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]

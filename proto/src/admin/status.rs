@@ -56,7 +56,7 @@ pub struct Status {
     /// The texts of all further problems, then findings that keep no client from being served, like slow disks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// All problems of the cluster and its nodes, the most important first. Versions up to 0.2.0 do not send them.
+    /// All problems of the cluster and its nodes, the most important first.
     #[serde(default)]
     pub problems: Vec<Problem>,
     /// The last drill of each store that has had one. Only known while the cluster has a leader.

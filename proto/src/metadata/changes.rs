@@ -1,11 +1,6 @@
 //! Commands of the log, one row each. The compiler reports a command without a row, and an outcome that a caller does not handle.
 
-use super::{
-    ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CONTENT_LEVEL, COPIED_TIMES_LEVEL,
-    CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL, LARGE_BLOBS_LEVEL, LOCAL_USERS_LEVEL, NAMESPACES_LEVEL, PURGE_LEVEL,
-    PURGE_PLANS_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, RESTORE_QUOTAS_LEVEL, ROBOT_EDITS_LEVEL,
-    SITES_LEVEL, STORES_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
-};
+use super::{CONTENT_LEVEL, PURGE_PLANS_LEVEL};
 use crate::wire::metadata::{self as wire, command, outcome};
 
 /// Properties of a command.
@@ -161,13 +156,13 @@ changes! {
     AllocateNodeId(1, Later, Leader) => NodeIdAllocated;
     CreateStore(1, Later, AnyNode) => StoreCreated;
     MarkStore(1, Later, AnyNode) => Done;
-    SetVoters(VOTERS_LEVEL, Later, AnyNode) => Done;
+    SetVoters(2, Later, AnyNode) => Done;
     RaiseFeatureLevel(1, Later, AnyNode) => Done;
     OpenSession(1, Later, AnyNode) => SessionOpened;
     TouchSession(1, Later, AnyNode) => TouchSessionOutcome { Done, SessionUnknown };
     RecordChunk(1, Later, AnyNode) => ChunkOutcome { ChunkRecorded, SessionUnknown, OffsetMismatch, SessionFull };
     CommitBlob(1, Awaited, AnyNode) => CommitOutcome { BlobCommitted, SessionUnknown, OffsetMismatch, SessionFull };
-    MergeBlob(LARGE_BLOBS_LEVEL, Later, AnyNode) => MergeOutcome { BlobCommitted, BlobUnknown, SessionUnknown, OffsetMismatch };
+    MergeBlob(6, Later, AnyNode) => MergeOutcome { BlobCommitted, BlobUnknown, SessionUnknown, OffsetMismatch };
     CancelSession(1, Later, AnyNode) => CancelOutcome { Done, SessionUnknown };
     ExpireSessions(1, Later, AnyNode) => Done;
     DiscardObject(1, Later, AnyNode) => Done;
@@ -177,7 +172,7 @@ changes! {
     Collect(1, Later, AnyNode) => Collected;
     MarkSuspect(1, Later, AnyNode) => Done;
     ClearSuspect(1, Later, AnyNode) => Done;
-    SetChecksums(CRC_LEVEL, Later, AnyNode) => Done;
+    SetChecksums(4, Later, AnyNode) => Done;
     PutManifest(1, Awaited, AnyNode) => PutOutcome { ManifestPut, ManifestRejected, PreconditionFailed, Unsupported };
     ReferenceForeignLayers(CONTENT_LEVEL, Later, AnyNode) => Done;
     TouchManifest(1, Later, AnyNode) => TouchManifestOutcome { Done, ManifestUnknown, RepositoryUnknown };
@@ -195,58 +190,58 @@ changes! {
     ConfigureGc(1, Later, AnyNode) => Done;
     SetGcMode(1, Later, AnyNode) => ModeOutcome { Done, Unsupported };
     AddTokenKey(1, Later, AnyNode) => Done;
-    EndLogin(WEB_LEVEL, Later, AnyNode) => Done;
-    SetAcme(ACME_LEVEL, Later, AnyNode) => Done;
-    SetPolicy(ACCESS_LEVEL, Awaited, AnyNode) => Done;
-    SetRobot(ACCESS_LEVEL, Awaited, AnyNode) => Done;
-    UpdateRobot(ROBOT_EDITS_LEVEL, Awaited, AnyNode) => Done;
-    WarnOfExpiry(ROBOT_EDITS_LEVEL, Later, AnyNode) => Done;
-    SetUsers(LOCAL_USERS_LEVEL, Awaited, AnyNode) => Done;
-    UseRobots(ACCESS_LEVEL, Later, AnyNode) => Done;
-    BeginLogin(ACCESS_LEVEL, Later, AnyNode) => Done;
-    RevokeLogins(ACCESS_LEVEL, Awaited, AnyNode) => Done;
-    ReviewPeople(ACCESS_LEVEL, Awaited, AnyNode) => Done;
-    UpdateAccounts(ACCOUNTS_LEVEL, Awaited, AnyNode) => Done;
-    BlockAccount(ACCOUNTS_LEVEL, Awaited, AnyNode) => Done;
-    ReleaseNames(ACCOUNTS_LEVEL, Awaited, AnyNode) => Done;
-    SetRefreshToken(ACCOUNTS_LEVEL, Later, AnyNode) => Done;
-    ForgetLogins(ACCOUNTS_LEVEL, Later, AnyNode) => Done;
-    CacheManifest(CACHE_LEVEL, Later, AnyNode) => CacheManifestOutcome { ManifestPut, Unsupported };
-    UseManifests(CACHE_LEVEL, Later, AnyNode) => Done;
-    RecordPastPulls(COPIED_TIMES_LEVEL, Later, AnyNode) => Done;
-    EvictManifests(CACHE_LEVEL, Later, AnyNode) => Done;
-    PauseUpstream(CACHE_LEVEL, Later, AnyNode) => Done;
-    ConfigureEvents(EVENTS_LEVEL, Later, AnyNode) => Done;
-    MoveCursors(EVENTS_LEVEL, Later, AnyNode) => Done;
-    MarkAudit(EVENTS_LEVEL, Later, AnyNode) => Done;
-    SaveReplication(REPLICATION_LEVEL, Later, AnyNode) => Done;
-    SteerReplication(REPLICATION_LEVEL, Awaited, AnyNode) => Done;
+    EndLogin(3, Later, AnyNode) => Done;
+    SetAcme(4, Later, AnyNode) => Done;
+    SetPolicy(4, Awaited, AnyNode) => Done;
+    SetRobot(4, Awaited, AnyNode) => Done;
+    UpdateRobot(7, Awaited, AnyNode) => Done;
+    WarnOfExpiry(7, Later, AnyNode) => Done;
+    SetUsers(7, Awaited, AnyNode) => Done;
+    UseRobots(4, Later, AnyNode) => Done;
+    BeginLogin(4, Later, AnyNode) => Done;
+    RevokeLogins(4, Awaited, AnyNode) => Done;
+    ReviewPeople(4, Awaited, AnyNode) => Done;
+    UpdateAccounts(5, Awaited, AnyNode) => Done;
+    BlockAccount(5, Awaited, AnyNode) => Done;
+    ReleaseNames(5, Awaited, AnyNode) => Done;
+    SetRefreshToken(5, Later, AnyNode) => Done;
+    ForgetLogins(5, Later, AnyNode) => Done;
+    CacheManifest(2, Later, AnyNode) => CacheManifestOutcome { ManifestPut, Unsupported };
+    UseManifests(2, Later, AnyNode) => Done;
+    RecordPastPulls(6, Later, AnyNode) => Done;
+    EvictManifests(2, Later, AnyNode) => Done;
+    PauseUpstream(2, Later, AnyNode) => Done;
+    ConfigureEvents(2, Later, AnyNode) => Done;
+    MoveCursors(2, Later, AnyNode) => Done;
+    MarkAudit(2, Later, AnyNode) => Done;
+    SaveReplication(4, Later, AnyNode) => Done;
+    SteerReplication(4, Awaited, AnyNode) => Done;
     RecordSyncedTags(CONTENT_LEVEL, Later, AnyNode) => Done;
-    RemoveTags(KEEPING_LEVEL, Later, AnyNode) => Done;
-    UndoRun(KEEPING_LEVEL, Awaited, AnyNode) => RunUndone;
-    RemoveImages(REMOVAL_LEVEL, Later, AnyNode) => Done;
-    TrashRepository(REMOVAL_LEVEL, Awaited, AnyNode) => TrashRepositoryOutcome { Done, RepositoryUnknown };
-    UndeleteRepository(REMOVAL_LEVEL, Awaited, AnyNode) => UndeleteRepositoryOutcome { Done, RepositoryUnknown };
-    RestoreWithinQuotas(RESTORE_QUOTAS_LEVEL, Awaited, AnyNode) => RestoreOutcome { RunUndone, Done, RepositoryUnknown, Forbidden };
-    PurgeImage(PURGE_LEVEL, Awaited, AnyNode) => PurgeOutcome { Done, ManifestShrunk, ManifestReferenced, ManifestUnknown, RepositoryUnknown };
+    RemoveTags(4, Later, AnyNode) => Done;
+    UndoRun(4, Awaited, AnyNode) => RunUndone;
+    RemoveImages(5, Later, AnyNode) => Done;
+    TrashRepository(5, Awaited, AnyNode) => TrashRepositoryOutcome { Done, RepositoryUnknown };
+    UndeleteRepository(5, Awaited, AnyNode) => UndeleteRepositoryOutcome { Done, RepositoryUnknown };
+    RestoreWithinQuotas(7, Awaited, AnyNode) => RestoreOutcome { RunUndone, Done, RepositoryUnknown, Forbidden };
+    PurgeImage(7, Awaited, AnyNode) => PurgeOutcome { Done, ManifestShrunk, ManifestReferenced, ManifestUnknown, RepositoryUnknown };
     PurgeManifests(PURGE_PLANS_LEVEL, Awaited, AnyNode) => PurgeManifestsOutcome { Done, ManifestShrunk };
     ScheduleSecondStorePurge(PURGE_PLANS_LEVEL, Later, AnyNode) => Done;
-    EmptyTrash(PURGE_LEVEL, Later, AnyNode) => Done;
-    FreePurged(PURGE_LEVEL, Later, AnyNode) => Collected;
-    PurgeCached(PURGE_LEVEL, Later, AnyNode) => Collected;
-    ReportRunning(REMOVAL_LEVEL, Awaited, AnyNode) => Done;
-    Adopt(ADOPTION_LEVEL, Later, AnyNode) => AdoptOutcome { Adopted, Unsupported };
-    SteerAdoption(ADOPTION_LEVEL, Later, AnyNode) => Done;
-    HearScanner(TRUST_LEVEL, Later, AnyNode) => Done;
-    RecordScan(TRUST_LEVEL, Awaited, AnyNode) => Done;
-    RecordReport(REPORTS_LEVEL, Awaited, AnyNode) => Done;
-    NoteBlock(REPORTS_LEVEL, Later, AnyNode) => Done;
+    EmptyTrash(7, Later, AnyNode) => Done;
+    FreePurged(7, Later, AnyNode) => Collected;
+    PurgeCached(7, Later, AnyNode) => Collected;
+    ReportRunning(5, Awaited, AnyNode) => Done;
+    Adopt(4, Later, AnyNode) => AdoptOutcome { Adopted, Unsupported };
+    SteerAdoption(4, Later, AnyNode) => Done;
+    HearScanner(4, Later, AnyNode) => Done;
+    RecordScan(4, Awaited, AnyNode) => Done;
+    RecordReport(5, Awaited, AnyNode) => Done;
+    NoteBlock(5, Later, AnyNode) => Done;
 
-    SetNamespace(NAMESPACES_LEVEL, Awaited, AnyNode) => Done;
-    SetWebhook(NAMESPACES_LEVEL, Awaited, AnyNode) => Done;
-    NoteDeliveries(NAMESPACES_LEVEL, Later, AnyNode) => Done;
-    SetDescription(NAMESPACES_LEVEL, Awaited, AnyNode) => Done;
-    SetPairing(SITES_LEVEL, Awaited, AnyNode) => Done;
-    ReleaseCopies(SITES_LEVEL, Later, AnyNode) => Done;
-    SteerStores(STORES_LEVEL, Later, AnyNode) => Done;
+    SetNamespace(5, Awaited, AnyNode) => Done;
+    SetWebhook(5, Awaited, AnyNode) => Done;
+    NoteDeliveries(5, Later, AnyNode) => Done;
+    SetDescription(5, Awaited, AnyNode) => Done;
+    SetPairing(5, Awaited, AnyNode) => Done;
+    ReleaseCopies(5, Later, AnyNode) => Done;
+    SteerStores(5, Later, AnyNode) => Done;
 }

@@ -34,8 +34,15 @@ pub const TICK_MAX_MS: u64 = 15_000;
 pub const HOUR_MS: u64 = 60 * 60 * 1_000;
 
 /// Highest feature level that this version supports. `flotillactl cluster upgrade` raises the cluster to it when all nodes support
-/// it. Each level needs a sentence in [`IMPROVEMENTS`].
+/// it. Each level above [`MINIMUM_LEVEL`] needs a sentence in [`IMPROVEMENTS`].
 pub const FEATURE_LEVEL: u32 = 8;
+
+/// Lowest feature level at which a node serves: that of [`PREVIOUS_RELEASE`]. A cluster with older data is raised to it at its start,
+/// so only `apply` knows the levels below.
+pub const MINIMUM_LEVEL: u32 = 7;
+
+/// The release from which nodes can be upgraded one at a time.
+pub const PREVIOUS_RELEASE: &str = "0.4.0";
 
 /// [`FEATURE_LEVEL`], or one more in the made-up next version of the tests. A node compares levels with this value.
 pub fn supported_level() -> u32 {
@@ -55,41 +62,8 @@ pub fn pretend_next_level() {
     IS_NEXT_VERSION.get_or_init(|| ());
 }
 
-/// Improvements of the feature levels from 2 on, one sentence each, for operators.
+/// Improvements of the feature levels above [`MINIMUM_LEVEL`], one sentence each, for operators.
 pub const IMPROVEMENTS: &[&str] = &[
-    "the number of voters is part of the cluster's state, and `flotillactl cluster voters` changes it; the pull-through \
-     cache stores what it has fetched; webhooks and `flotillactl events` report changes, and tags and manifests record who \
-     made them",
-    "the web page lists repositories and tags by their last push and shows who pushed them, and signing out ends a login on \
-     all nodes",
-    "blobs get stronger checksums, and `flotillactl verify --hash` gives them to the blobs that are stored already; \
-     certificates can be ordered from Let's Encrypt; cosign's signatures are deleted and restored with their image; \
-     `flotillactl policy` and `robot` work, and docker keeps a login for the token of a CI job; the policy can have \
-     immutable tags, retention and quotas, and the history of tags and the last pull of images are recorded; \
-     the data of registry:2 can be adopted; users of LDAP and OpenID Connect get logins; rules of \
-     replication run; images can be scanned, and the policy can have trust rules",
-    "whatever is removed goes to the trash for `undo`, also untagged images and repositories, and the breaker counts it \
-     there; reported images that run are kept; retention can remove untagged images; images that are kept only for a rollback \
-     do not count for a quota; a name of registry:2 can be adopted again; people have accounts that keep their names, and \
-     that `flotillactl account block` shuts out; logins follow the OpenID provider; the robots of a team have its namespace and \
-     its rights; each CI job has a limit on logins; a scan keeps all its findings, and counts for copies of the image; \
-     trust rules can name digests, keyless signers and unsupported systems; the policy can have rates; the search for a digest \
-     uses an index; the policy can name admins, auditors and the owners of namespaces, who have documents and webhooks of their \
-     own; repositories have descriptions, and their pulls are counted; a replica keeps what its home keeps and can take \
-     over, and a mirror does not fetch again what retention has removed; `backup.store` gets a copy of the blob store, \
-     and `flotillactl store switch` moves to it",
-    "the pairing with another site ends when its account loses the right to pair, and older pairings by accounts without that \
-     right are reported; a standby that gets its access from the home refuses users' changes of robots and documents; \
-     docker's pushes take less CPU time, and blobs that came in chunks can be redirected; one node and the second store \
-     serve pulls, and the leader's heartbeats no longer slow down a versioned bucket; admins create, transfer and delete \
-     namespaces, a namespace that loses its owners is suspended, and the policy can have a default quota; retention can count \
-     images; clients get their tokens at /v2/token; keyless signers can name their source; the registry and its namespaces \
-     can have a contact; the usage of each day and the last versions of the policy are recorded",
-    "an owner's undo or undelete cannot exceed a quota together with a concurrent push; `flotillactl delete --purge` and \
-     `gc purge` free space at once, and the pull-through cache evicts images before it fills its volume; the cluster can \
-     store local users; the permissions of a robot can be edited, and its team is warned before its secret expires; \
-     rules for retention and immutable tags can exclude repositories, and use `?` and character classes; webhooks can have \
-     Harbor's format; replication rules with `from` can follow deletions and copy untagged images",
     "a foreign layer that is pushed after its manifest belongs to the image; signatures in a repository of their own stay as long \
      as their image; changed retention rules also match images whose tag is named after a digest; replication rules remember \
      the tags that they have copied to and from other kinds of registries; local, LDAP and OIDC users have no access without a \
@@ -97,107 +71,12 @@ pub const IMPROVEMENTS: &[&str] = &[
      purges reach the blob caches and the older copies in the second store",
 ];
 
-/// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
-pub const VOTERS_LEVEL: u32 = 2;
-
-/// Feature level from which the pull-through cache stores content (`CacheManifest` and the commands after it).
-pub const CACHE_LEVEL: u32 = 2;
-
-/// Feature level from which events are stored (`ConfigureEvents` and the commands after it).
-pub const EVENTS_LEVEL: u32 = 2;
-
-/// Feature level from which there are indexes by the time of the last push, actors without events, and `EndLogin`.
-pub const WEB_LEVEL: u32 = 3;
-
-/// Feature level from which segments have `crcs`, and `SetChecksums` may be proposed. Older versions would drop the field.
-pub const CRC_LEVEL: u32 = 4;
-
-/// Feature level from which `SetAcme` may be proposed.
-pub const ACME_LEVEL: u32 = 4;
-
-/// Feature level from which the tags of cosign follow their image into the trash and back.
-pub const SIGNATURES_LEVEL: u32 = 4;
-
-/// Feature level from which the policy, robots and logins may be stored (`SetPolicy` and the commands after it).
-pub const ACCESS_LEVEL: u32 = 4;
-
-/// Feature level from which the state has `Keeping`, and `RemoveTags` and `UndoRun` may be proposed.
-pub const KEEPING_LEVEL: u32 = 4;
-
-/// Feature level from which `Adopt` and `SteerAdoption` may be proposed.
-pub const ADOPTION_LEVEL: u32 = 4;
-
-/// Feature level from which replication rules run, and copies keep their time.
-pub const REPLICATION_LEVEL: u32 = 4;
-
-/// Feature level from which `HearScanner` and `RecordScan` may be proposed.
-pub const TRUST_LEVEL: u32 = 4;
-
-/// Feature level from which scans keep their whole report and follow their digest, and the policy can name digests and keyless signers.
-pub const REPORTS_LEVEL: u32 = 5;
-
-/// Feature level from which an index finds the repositories that have a digest.
-pub const LOCATIONS_LEVEL: u32 = 5;
-
-/// Feature level from which every removal passes the trash, and running images may be reported.
-pub const REMOVAL_LEVEL: u32 = 5;
-
-/// Feature level from which accounts have ids, robots have teams, and the logins of each workload are limited.
-pub const ACCOUNTS_LEVEL: u32 = 5;
-/// Feature level from which namespaces have documents, webhooks and an activity, and repositories descriptions and counts of pulls.
-pub const NAMESPACES_LEVEL: u32 = 5;
-/// Feature level from which clusters know the home of a replicated repository, and remember removals.
-pub const SITES_LEVEL: u32 = 5;
-/// Feature level from which a cluster can have a second blob store, and switch to it.
-pub const STORES_LEVEL: u32 = 5;
-/// Feature level from which a pairing records its admission, whether it copies access, and the address of the other site.
-pub const ADMISSION_LEVEL: u32 = 6;
-/// Feature level from which an upload session may store a digest in place of the state of its hash, and `MergeBlob` may be
-/// proposed.
-pub const LARGE_BLOBS_LEVEL: u32 = 6;
-/// Feature level from which the leader's heartbeats go to both stores, in folders that change.
-pub const HEARTBEAT_LEVEL: u32 = 6;
-/// Feature level from which a second push of a blob leaves its bytes in place if the cluster has a second store.
-pub const KEPT_COPIES_LEVEL: u32 = 6;
-/// Feature level from which namespaces are created, transferred, suspended and deleted, and have a default quota.
-pub const OWNERSHIP_LEVEL: u32 = 6;
-/// Feature level from which a refresh token records that its last use got no answer.
-pub const LOST_REFRESH_LEVEL: u32 = 6;
-/// Feature level from which retention counts images, and a pulled platform keeps its untagged index.
-pub const IMAGE_COUNTS_LEVEL: u32 = 6;
-/// Feature level from which a keyless signer can name its source repository and ref.
-pub const SIGNER_SOURCE_LEVEL: u32 = 6;
-/// Feature level from which the policy and the document of a namespace can have a contact.
-pub const CONTACT_LEVEL: u32 = 6;
-/// Feature level from which the state has the usage of each day, and the last versions of the policy.
-pub const HISTORY_LEVEL: u32 = 6;
-/// Feature level from which a copy keeps its last pull, and a tag records that its push time is unknown.
-pub const COPIED_TIMES_LEVEL: u32 = 6;
-/// The push time of a copy whose source tells none: the first day of the year 9999. Below [`COPIED_TIMES_LEVEL`] it means "now",
-/// like every time in the future.
+/// The push time of a copy whose source tells none: the first day of the year 9999.
 pub const UNKNOWN_PUSH_TIME: u64 = 253_370_764_800_000;
-/// Feature level from which a robot can have the salted hash of its secret at Harbor.
-pub const IMPORTED_ROBOTS_LEVEL: u32 = 6;
 /// Number of days whose usage is kept.
 pub const USAGE_DAYS: u64 = 90;
 /// Number of versions of the policy that are kept.
 pub const POLICY_VERSIONS: u64 = 20;
-/// Feature level from which challenges name the token service below `/v2/`.
-pub const V2_TOKEN_LEVEL: u32 = 6;
-/// Feature level from which `RestoreWithinQuotas` may be proposed.
-pub const RESTORE_QUOTAS_LEVEL: u32 = 7;
-/// Feature level from which images can be purged.
-pub const PURGE_LEVEL: u32 = 7;
-/// Feature level from which the cluster stores local users.
-pub const LOCAL_USERS_LEVEL: u32 = 7;
-/// Feature level from which the permissions of a robot can be edited, and its team is warned before its secret expires.
-pub const ROBOT_EDITS_LEVEL: u32 = 7;
-/// Feature level from which rules for retention and immutable tags can exclude repositories, and can use `?` and classes.
-pub const EXTENDED_PATTERNS_LEVEL: u32 = 7;
-/// Feature level from which a webhook can have Harbor's format, and the activity of a namespace records the registry's host.
-pub const HARBOR_WEBHOOKS_LEVEL: u32 = 7;
-/// Feature level from which a replication rule with `from` can follow deletions, and copy untagged images.
-pub const EXACT_MIRRORS_LEVEL: u32 = 7;
 /// Feature level from which manifests reference their foreign layers, a subject in another repository keeps its referrers, and
 /// replication rules record the tags that they have synced.
 pub const CONTENT_LEVEL: u32 = 8;
@@ -299,6 +178,6 @@ pub fn batch_of(operation: Operation) -> Batch {
 mod tests {
     #[test]
     fn every_feature_level_has_a_sentence_for_operators() {
-        assert_eq!(super::IMPROVEMENTS.len() + 1, super::FEATURE_LEVEL as usize);
+        assert_eq!(super::IMPROVEMENTS.len(), (super::FEATURE_LEVEL - super::MINIMUM_LEVEL) as usize);
     }
 }

@@ -9,7 +9,6 @@ use super::{
     site::PASSWORD,
 };
 use flotilla_client::admin;
-use flotilla_proto::admin::access::ImportHarborRobot;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -48,10 +47,9 @@ impl Story {
     /// The hash is that of the secret in [`IMPORTED_ROBOT`].
     pub async fn import_robot(&self) {
         let hash = "83d3d6f3e7cacb040423adf7ced63d21";
-        let robot = json!({"name": "robot$prod+deploy", "allow": ["prod/**:pull"], "hash": hash, "salt": "salt"});
+        let robot = json!({"name": "robot$prod+deploy", "allow": ["prod/**:pull"], "hash": hash, "salt": "salt", "namespace": "prod"});
         let node = admin::Node::Socket(self.site.current_node().await.data.join(admin::SOCKET));
-        let request = json!({"robot": robot, "namespace": "prod"});
-        assert!(node.ask(serde_json::from_value::<ImportHarborRobot>(request).unwrap()).await.unwrap());
+        assert!(node.ask(serde_json::from_value::<ImportRobot>(robot).unwrap()).await.unwrap());
     }
 
     async fn operate_as_owner(&self, operation: &str, request: &Value) -> Value {

@@ -2,6 +2,8 @@
 //! `FLOTILLA_GOLDEN=write`, they add the files that `tests/golden` lacks.
 
 mod mixed;
+mod older;
+mod pairings;
 mod retention;
 mod soak;
 
@@ -71,70 +73,59 @@ async fn a_rolling_update_from_format_1_stops_at_its_first_node_and_can_be_taken
 
 #[tokio::test]
 #[ignore = "needs haproxy, releases"]
-async fn each_release_after_format_1_is_upgraded_node_by_node_under_load() {
-    for &release in &RELEASES[1..] {
-        println!("{release}");
-        let mut cluster = prepare(Cluster::builder(), 3);
-        let upload = filled(&mut cluster, release).await;
-        let balancer = Haproxy::start_shipped(&cluster.nodes).await.unwrap();
-        let load = Load::start(&balancer);
-        for program in [server(), built(release).join("bin/flotilla"), server()] {
-            for number in 0..3 {
-                replace(&mut cluster, number, program.clone()).await;
-            }
+async fn the_previous_release_is_upgraded_node_by_node_under_load() {
+    let mut cluster = prepare(Cluster::builder(), 3);
+    let upload = filled(&mut cluster, PREVIOUS).await;
+    let balancer = Haproxy::start_shipped(&cluster.nodes).await.unwrap();
+    let load = Load::start(&balancer);
+    for program in [server(), built(PREVIOUS).join("bin/flotilla"), server()] {
+        for number in 0..3 {
+            replace(&mut cluster, number, program.clone()).await;
         }
-        assert!(load.end().await > 0);
-        complete_upgrade(&cluster, release, &upload).await;
     }
+    assert!(load.end().await > 0);
+    complete_upgrade(&cluster, PREVIOUS, &upload).await;
 }
 
 #[tokio::test]
 #[ignore = "needs haproxy, releases"]
 async fn a_cluster_with_a_second_store_is_upgraded_under_load_and_goes_back() {
-    for release in RELEASES.into_iter().filter(|release| release.feature_level >= features::level5::LEVEL) {
-        let second = tempfile::tempdir().unwrap();
-        let mut cluster = prepare(Cluster::builder(), 3);
-        for node in &mut cluster.nodes {
-            let root = second.path().display().to_string();
-            node.environment.push(("REGISTRY_BACKUP_STORE_FILESYSTEM_ROOTDIRECTORY".to_owned(), root));
-        }
-        let upload = filled(&mut cluster, release).await;
-        let balancer = Haproxy::start_shipped(&cluster.nodes).await.unwrap();
-        let load = Load::start(&balancer);
-
-        // Each version continues the archives of the other, and restores them.
-        for program in [server(), built(release).join("bin/flotilla"), server()] {
-            for number in 0..3 {
-                replace(&mut cluster, number, program.clone()).await;
-            }
-            let node = &cluster.nodes[0];
-            node.ask(&["store", "status", "--wait"]).await;
-            for store in [&[][..], &["--second"]] {
-                let mut drill = std::process::Command::new(&program);
-                drill
-                    .envs(node.environment.clone())
-                    .args(["restore", "--drill", "--hash"])
-                    .args(store)
-                    .arg(&node.config);
-                flotilla_tests::process::run(&mut drill, LIMIT).await.unwrap();
-            }
-        }
-        assert!(load.end().await > 0);
-
-        let first_copies = cluster.nodes.iter().map(|node| node.log_text().matches("copying all blobs").count());
-        assert_eq!(first_copies.sum::<usize>(), 1);
-        cluster.nodes[0].ask(&["store", "status", "--wait"]).await;
-        cluster.nodes[0].ask(&["store", "switch"]).await;
-        complete_upgrade(&cluster, release, &upload).await;
+    let second = tempfile::tempdir().unwrap();
+    let mut cluster = prepare(Cluster::builder(), 3);
+    for node in &mut cluster.nodes {
+        let root = second.path().display().to_string();
+        node.environment.push(("REGISTRY_BACKUP_STORE_FILESYSTEM_ROOTDIRECTORY".to_owned(), root));
     }
+    let upload = filled(&mut cluster, PREVIOUS).await;
+    let balancer = Haproxy::start_shipped(&cluster.nodes).await.unwrap();
+    let load = Load::start(&balancer);
+
+    // Each version continues the archives of the other, and restores them.
+    for program in [server(), built(PREVIOUS).join("bin/flotilla"), server()] {
+        for number in 0..3 {
+            replace(&mut cluster, number, program.clone()).await;
+        }
+        let node = &cluster.nodes[0];
+        node.ask(&["store", "status", "--wait"]).await;
+        for store in [&[][..], &["--second"]] {
+            let mut drill = std::process::Command::new(&program);
+            drill.envs(node.environment.clone()).args(["restore", "--drill", "--hash"]).args(store).arg(&node.config);
+            flotilla_tests::process::run(&mut drill, LIMIT).await.unwrap();
+        }
+    }
+    assert!(load.end().await > 0);
+
+    let first_copies = cluster.nodes.iter().map(|node| node.log_text().matches("copying all blobs").count());
+    assert_eq!(first_copies.sum::<usize>(), 1);
+    cluster.nodes[0].ask(&["store", "status", "--wait"]).await;
+    cluster.nodes[0].ask(&["store", "switch"]).await;
+    complete_upgrade(&cluster, PREVIOUS, &upload).await;
 }
 
 #[tokio::test]
 #[ignore = "needs haproxy, releases, slapd"]
-async fn each_release_with_all_features_in_use_is_upgraded_node_by_node_under_load() {
-    for release in RELEASES.into_iter().filter(|release| release.feature_level >= features::LEVEL) {
-        features::rolling::upgrade(&built(release).join("bin/flotilla")).await;
-    }
+async fn the_previous_release_with_all_features_in_use_is_upgraded_node_by_node_under_load() {
+    features::rolling::upgrade(&built(PREVIOUS).join("bin/flotilla")).await;
 }
 
 #[tokio::test]
@@ -195,18 +186,14 @@ async fn pack(release: Release, nodes: usize) {
 
 #[tokio::test]
 #[ignore = "needs releases, slapd"]
-async fn logins_and_robots_of_each_release_work_through_a_rolling_upgrade() {
-    for release in RELEASES.into_iter().filter(|release| release.feature_level >= features::LEVEL) {
-        crate::access::people::upgrade::keep_credentials(&built(release).join("bin/flotilla")).await;
-    }
+async fn logins_and_robots_work_through_a_rolling_upgrade() {
+    crate::access::people::upgrade::keep_credentials(&built(PREVIOUS).join("bin/flotilla")).await;
 }
 
 #[tokio::test]
 #[ignore = "needs releases"]
 async fn paired_sites_go_on_after_the_upgrade_of_either_one() {
-    for release in RELEASES.into_iter().filter(|release| release.feature_level >= features::level5::LEVEL) {
-        features::level5::upgrade_one_site(release, &built(release).join("bin/flotilla")).await;
-    }
+    features::level5::upgrade_one_site(PREVIOUS, &built(PREVIOUS).join("bin/flotilla")).await;
 }
 
 #[tokio::test]

@@ -13,6 +13,9 @@ pub(super) type Lines = BTreeSet<String>;
 
 /// Lines of 792525d that a41fc3e has replaced by others. Programs that were written for that one need the later form.
 const REPLACED: [&str; 1] = ["json flotillactl why: .places[].manifest.tags[] string"];
+/// Operations of the API that others have replaced. The changelog must say which.
+const MERGED: [&str; 5] =
+    ["AddHarborWebhook", "FindAffected", "GetRecentEvents", "ImportHarborRobot", "SearchActivity"];
 /// Fields that are only there at some moments.
 const PASSING: [&str; 1] = ["oldest_due_ms"];
 
@@ -21,9 +24,15 @@ async fn every_interface_of_each_release_is_still_there() {
     let now = of(root(), server().parent().unwrap(), FEATURE_LEVEL).await;
     for release in RELEASES {
         let text = fs::read_to_string(golden(release, "interfaces.txt")).unwrap();
-        let gone: Vec<&str> = text.lines().filter(|line| !now.contains(*line) && !REPLACED.contains(line)).collect();
+        let is_gone = |line: &&str| !now.contains(*line) && !REPLACED.contains(line) && !has_upgrade_step(line);
+        let gone: Vec<&str> = text.lines().filter(is_gone).collect();
         assert!(text.lines().count() > 400 && gone.is_empty(), "{release} had {gone:#?}");
     }
+}
+
+fn has_upgrade_step(line: &str) -> bool {
+    let Some(name) = MERGED.into_iter().find(|name| line.contains(name)) else { return false };
+    fs::read_to_string(root().join("CHANGELOG.md")).unwrap().contains(&format!("| `{name}` |"))
 }
 
 /// The interfaces of the version with this source, and with its programs in `bin`.

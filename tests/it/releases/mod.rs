@@ -6,10 +6,9 @@ mod features;
 mod format1;
 mod history;
 mod interfaces;
-mod pairings;
 
 use content::{check, fill};
-use flotilla_proto::metadata::{CRC_LEVEL, FEATURE_LEVEL};
+use flotilla_proto::metadata::{FEATURE_LEVEL, MINIMUM_LEVEL};
 use flotilla_tests::{
     cluster::{Builder, Cluster, Node},
     wait_for,
@@ -31,6 +30,10 @@ const RELEASES: [Release; 6] = [
     Release { commit: "166f87b", feature_level: 6 },
     Release { commit: "e437151", feature_level: 7 },
 ];
+/// The only release from which a cluster can be upgraded node by node.
+const PREVIOUS: Release = RELEASES[RELEASES.len() - 1];
+/// The releases below this feature level have stored weaker checksums, or none.
+const FIRST_LEVEL_WITH_CRC: u32 = 4;
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -106,19 +109,39 @@ async fn until_problem(node: &Node, text: &str) {
     .await;
 }
 
+/// Asserts that a node has the minimum feature level, and that what came with it includes the images from before.
+async fn check_indexes(node: &Node) {
+    assert!(answer(node, &["status"]).await["feature_level"].as_u64().unwrap() >= MINIMUM_LEVEL.into());
+    let layer = content::layer();
+    wait_for("complete indexes", LIMIT, || async {
+        let list = node.client().get("/api/v1/repositories?order=pushed").await.unwrap().body;
+        let is_sorted = serde_json::from_slice::<Value>(&list).unwrap()["order"] == "pushed";
+        (is_sorted && answer(node, &["usage"]).await["counting"] == false).then_some(())
+    })
+    .await;
+
+    let tags = answer(node, &["tags", "team/app", "--order", "pushed"]).await;
+    assert!(tags.as_array().unwrap().iter().any(|row| row["tag"] == "v1"), "{tags}");
+    let found = answer(node, &["why", &flotilla_tests::http::digest_of(&layer)]).await;
+    assert_eq!(found["places"][0]["repository"], "team/app", "{found}");
+    let usage = answer(node, &["usage", "team"]).await;
+    assert!(usage["total"]["bytes"].as_u64().unwrap() > layer.len() as u64, "{usage}");
+}
+
 /// Checks a cluster that this version has just started with the files of a release, then completes the upgrade.
 async fn complete_upgrade(cluster: &Cluster, release: Release, upload: &str) {
     let node = &cluster.nodes[0];
+    check_indexes(node).await;
     for node in &cluster.nodes {
         check(&node.client()).await;
     }
     content::restore_trash(node).await;
     content::finish_upload(&cluster.client(), upload).await;
     assert_eq!(answer(node, &["gc", "status"]).await["mode"], "on");
-    // The blobs have their checksums already, or the feature level is too low to store them.
-    assert_eq!(answer(node, &["verify", "--hash"]).await["new_checksums"], 0);
 
-    if release.feature_level < FEATURE_LEVEL {
+    // Only data from before all feature levels has no release to go back to.
+    if release.feature_level > 1 {
+        assert_eq!(answer(node, &["status"]).await["feature_level"], MINIMUM_LEVEL);
         until_problem(node, "flotillactl cluster upgrade").await;
         node.ask(&["cluster", "upgrade"]).await;
     }
@@ -128,7 +151,7 @@ async fn complete_upgrade(cluster: &Cluster, release: Release, upload: &str) {
     .await;
     let verified = answer(node, &["verify", "--hash"]).await;
     let got_checksums = verified["new_checksums"].as_u64().unwrap() > 0;
-    assert_eq!(got_checksums, release.feature_level < CRC_LEVEL, "{verified}");
+    assert_eq!(got_checksums, release.feature_level < FIRST_LEVEL_WITH_CRC, "{verified}");
     assert_eq!(verified["differences_all"], 0, "{verified}");
     assert_eq!(answer(node, &["verify", "--hash"]).await["new_checksums"], 0, "all blobs have them");
     check(&cluster.client()).await;
@@ -154,10 +177,50 @@ async fn the_data_of_each_release_opens() {
 }
 
 #[tokio::test]
+async fn the_data_of_each_release_opens_without_the_disk_of_one_member() {
+    for release in RELEASES {
+        println!("{release}");
+        let (mut cluster, upload) = unpack(release, 3);
+        fs::remove_dir_all(&cluster.nodes[1].data).unwrap();
+
+        // A conversion of format 1 must hear from every address.
+        let first: &[usize] = if release == RELEASES[0] { &[0, 1, 2] } else { &[0, 2] };
+        first.iter().for_each(|number| cluster.nodes[*number].start().unwrap());
+        for node in first.iter().map(|number| &cluster.nodes[*number]) {
+            wait_for("a ready node", LIMIT, || async { node.is_ready().await.then_some(()) }).await;
+        }
+        check_indexes(&cluster.nodes[0]).await;
+        content::finish_upload(&cluster.nodes[2].client(), &upload).await;
+
+        if !cluster.nodes[1].is_running() {
+            cluster.restart(1).await.unwrap();
+        }
+        check(&cluster.nodes[1].client()).await;
+    }
+}
+
+#[tokio::test]
+async fn the_last_disk_of_each_release_is_recovered() {
+    // Format 1 must be converted first.
+    for &release in &RELEASES[1..] {
+        println!("{release}");
+        let (mut cluster, _) = unpack(release, 3);
+        let (code, page) = cluster.nodes[0].command("recover", &["--accept-loss"]).await;
+        assert_eq!(code, 0, "{page}");
+        cluster.restart(0).await.unwrap();
+
+        let node = &cluster.nodes[0];
+        check(&node.client()).await;
+        check_indexes(node).await;
+        assert!(!node.log_text().contains("uses feature level"), "the command has raised it");
+    }
+}
+
+#[tokio::test]
 async fn users_without_rules_keep_their_access_until_a_policy_allows_the_upgrade() {
     use crate::access::{apply, get, users::add_user};
 
-    let (mut cluster, _) = unpack(RELEASES[5], 3);
+    let (mut cluster, _) = unpack(PREVIOUS, 3);
     for node in &mut cluster.nodes {
         let keys = ["REGISTRY_AUTH_LOCAL_ENABLED", "REGISTRY_CLUSTER_AUTOUPGRADE"];
         node.environment.extend(keys.map(|key| (key.to_owned(), "true".to_owned())));
@@ -211,6 +274,8 @@ async fn the_archive_of_each_release_is_restored() {
         assert_eq!(code, 0, "{page}");
         start_all(&mut cluster).await;
         check(&cluster.client()).await;
+        check_indexes(&cluster.nodes[0]).await;
+        assert!(!cluster.nodes[0].log_text().contains("uses feature level"), "the restore has raised it");
         content::restore_trash(&cluster.nodes[0]).await;
         cluster.nodes[0].ask(&["verify", "--hash"]).await;
     }

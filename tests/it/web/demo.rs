@@ -283,6 +283,6 @@ async fn the_demo_stays_on_this_machine_continues_after_a_stop_and_shows_owners_
         Vec::from_iter(members["entries"].as_array().unwrap().iter().map(|entry| entry["who"].as_str().unwrap()));
     assert!(["$all", "admin", "developer", "owner"].iter().all(|name| names.contains(name)), "{names:?}");
     let filter = json!({"namespace": "pay", "event": "push", "text": "API:PR-"});
-    assert_eq!(ask(&dev, "owner", "SearchActivity", filter).await["entries"].as_array().unwrap().len(), 5);
+    assert_eq!(ask(&dev, "owner", "GetActivity", filter).await["entries"].as_array().unwrap().len(), 5);
     dev.stop().await.unwrap();
 }

@@ -13,10 +13,7 @@ use flotilla_client::{
 };
 use flotilla_proto::admin::{
     Verify,
-    adoption::{
-        AcceptAdoption, Adoption, CommitAdoption, GetAdoption, List, Report, ResolveAdoption, ReviewAdoption,
-        RunAdoption, Side,
-    },
+    adoption::{Adoption, CommitAdoption, GetAdoption, List, Report, ResolveAdoption, RunAdoption, Side},
 };
 use std::time::Duration;
 
@@ -67,7 +64,7 @@ pub(crate) enum Adopt {
 
 pub(crate) async fn run(node: &Node, command: Adopt) -> anyhow::Result<()> {
     let asked = node.open()?;
-    let mut adoption = asked.ask(GetAdoption {}).await?;
+    let mut adoption = asked.ask(GetAdoption::default()).await?;
     match command {
         Adopt::Status => {}
         Adopt::Run => adoption = pass(&asked, true).await?,
@@ -76,11 +73,7 @@ pub(crate) async fn run(node: &Node, command: Adopt) -> anyhow::Result<()> {
         Adopt::Commit { .. } if adoption.committed => {}
         Adopt::Commit { accept, accept_loss } => {
             let last = check(node, &asked).await?;
-            let committed = match accept {
-                Some(hash) => asked.ask(AcceptAdoption::new(hash)).await,
-                None => asked.ask(CommitAdoption { accept_loss }).await,
-            };
-            adoption = match committed {
+            adoption = match asked.ask(CommitAdoption { accept, accept_loss }).await {
                 Ok(committed) => committed,
                 Err(error) => return show(node, &asked, last).await.and(Err(error.into())),
             };
@@ -126,7 +119,7 @@ async fn pass(node: &admin::Node, deletes: bool) -> anyhow::Result<Adoption> {
 async fn wait(node: &admin::Node, wanted: u64) -> anyhow::Result<Adoption> {
     let progress = Progress::shown();
     loop {
-        let adoption = node.ask(GetAdoption {}).await?;
+        let adoption = node.ask(GetAdoption::default()).await?;
         let Report { pass, problem, manifests, tags, .. } = &adoption.report;
         match problem {
             _ if adoption.done >= wanted => return Ok(adoption),
@@ -140,10 +133,10 @@ async fn wait(node: &admin::Node, wanted: u64) -> anyhow::Result<Adoption> {
     }
 }
 
-/// Shows the adoption with its list. A node of an older version counts no conflicts, and has no list.
+/// Shows the adoption with its list.
 async fn show(node: &Node, asked: &admin::Node, mut adoption: Adoption) -> anyhow::Result<()> {
-    if !adoption.committed && adoption.report.conflicts.is_some() {
-        adoption = asked.ask(ReviewAdoption::default()).await?;
+    if !adoption.committed {
+        adoption = asked.ask(GetAdoption { review: true }).await?;
     }
     node.show(&adoption, print)
 }

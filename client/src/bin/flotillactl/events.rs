@@ -34,7 +34,7 @@ pub(crate) async fn run(node: &Node, Events { mut since, follow, repository }: E
     // `None` until the node has answered once.
     let mut is_up = None;
     loop {
-        let request = GetEvents { since: since.clone(), repository: repository.clone() };
+        let request = GetEvents { since: since.clone(), repository: repository.clone(), ..Default::default() };
         let page = match asked.ask(request).await {
             Ok(page) => page,
             Err(error) if follow && is_up.is_some() && is_temporary(&error) => {

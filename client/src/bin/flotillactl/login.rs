@@ -95,11 +95,7 @@ async fn log_in(node: &Node, Arguments { registry, username, password_stdin, .. 
             error => error.into(),
         })?;
     // The password of a directory is not stored: the registry gives a login for it.
-    let mut answer = registry.raw(Method::GET, "/v2/token?offline_token=true", &[], ()).await?;
-    if answer.status == 404 {
-        // Older versions have only this path.
-        answer = registry.raw(Method::GET, "/auth/token?offline_token=true", &[], ()).await?;
-    }
+    let answer = registry.raw(Method::GET, "/v2/token?offline_token=true", &[], ()).await?;
     ensure!(answer.status.is_success() || answer.status == 404, "the registry gives no login now ({})", answer.status);
     let answer: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let kept = answer["refresh_token"]

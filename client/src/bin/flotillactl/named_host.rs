@@ -10,7 +10,7 @@ use flotilla_client::{
 };
 use flotilla_proto::{
     admin::{
-        addresses::{Addresses, CLUSTER_HEADER, GetAddresses},
+        addresses::{CLUSTER_HEADER, GetAddresses},
         ask::GetStatus,
     },
     oci::ImageName,
@@ -98,11 +98,7 @@ fn names<'a>(command: &Command, matches: &'a ArgMatches) -> Vec<&'a str> {
 
 async fn check_host(node: &admin::Node, host: &str) -> anyhow::Result<()> {
     let status = node.ask(GetStatus::default()).await?;
-    let addresses = match node.ask(GetAddresses::default()).await {
-        // An older version.
-        Err(admin::Error::Refused { status: 501, .. }) => Addresses::default(),
-        answer => answer?,
-    };
+    let addresses = node.ask(GetAddresses::default()).await?;
     let is_configured = addresses.url.is_some_and(|url| is_host_of(&url, host));
     let is_local = matches!(node, admin::Node::Socket(_));
     // An ID counts more than the configuration, which a restored copy shares with its original.
@@ -110,7 +106,7 @@ async fn check_host(node: &admin::Node, host: &str) -> anyhow::Result<()> {
         Ok(Some(id)) if Some(&id) == status.cluster_id.as_ref() => return Ok(()),
         Ok(Some(_)) => "belongs to another cluster".to_owned(),
         Ok(None) | Err(_) if is_configured => return Ok(()),
-        Ok(None) => "is another registry, an older version of Flotilla, or a proxy that answers by itself".to_owned(),
+        Ok(None) => "is another registry, or a proxy that answers by itself".to_owned(),
         Err(_) if listens_at(&addresses.listen, host, is_local) => return Ok(()),
         Err(error) => format!("cannot be reached ({}), so it may be another registry", error.root_cause()),
     };

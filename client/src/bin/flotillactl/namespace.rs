@@ -93,7 +93,8 @@ pub(crate) async fn run(node: &Node, command: Namespace) -> anyhow::Result<ExitC
             let mut entries = Vec::new();
             let mut cursor = Some(u64::MAX);
             while cursor.is_some() {
-                let page = asked.ask(GetActivity { namespace: namespace.clone(), cursor }).await?;
+                let page =
+                    asked.ask(GetActivity { namespace: namespace.clone(), cursor, ..Default::default() }).await?;
                 entries.extend(page.entries);
                 cursor = page.next;
             }

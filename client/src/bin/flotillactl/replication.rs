@@ -145,7 +145,7 @@ fn takeover_warning(plan: &replication::TakeoverPlan) -> Option<String> {
 async fn take_over(node: &Node, rule: String, force: bool) -> anyhow::Result<ExitCode> {
     let admin = node.open()?;
 
-    // The server pauses retention by itself, so a takeover need not fail for want of this plan. Older servers have none.
+    // The server pauses retention by itself, so a takeover need not fail for want of this plan.
     let plan = admin.ask(PlanTakeover { rule: rule.clone() }).await.unwrap_or_default();
     if let Some(warning) = takeover_warning(&plan) {
         output::complain(&warning);

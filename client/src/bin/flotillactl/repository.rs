@@ -10,11 +10,10 @@ use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use flotilla_client::admin;
 use flotilla_proto::{
-    admin::ask::{DeleteRepository, GetStatus, ListImages},
+    admin::ask::{DeleteRepository, ListImages},
     admin::keeping::{DeletedRepository, ListDeletedRepositories, PurgeRepository, UndeleteRepository},
     admin::repositories::{GetDescription, SetDescription},
     browse,
-    metadata::REMOVAL_LEVEL,
     oci::{ImageName, RepositoryName},
 };
 use serde_json::json;
@@ -42,7 +41,7 @@ pub(crate) enum Repository {
     /// Move a repository and all its content to the trash
     ///
     /// The name can be reused immediately. The repository can be restored during the policy's `undo` period, and for at
-    /// least gc.grace (one day by default), unless it is a cached repository or the cluster is below feature level 5.
+    /// least gc.grace (one day by default), unless it is a cached repository.
     /// Prompts for confirmation on a terminal. In a script or pipeline, it deletes without prompting.
     #[command(
         after_help = "flotillactl repository delete --dry-run team/old\nflotillactl repository delete --yes team/old"
@@ -101,7 +100,7 @@ pub(crate) async fn run(node: &Node, command: Repository) -> anyhow::Result<()> 
         Repository::Delete { name: text, dry_run: true, purge, .. } => {
             let asked = node.open()?;
             let found = content(&asked, name(&text)?.as_str()).await?;
-            let how = if purge || !has_trash(&asked).await? { " for good" } else { "" };
+            let how = if purge { " for good" } else { "" };
             node.show(&json!({ "would_delete": found }), |_| {
                 output::line(&format!("{} would be deleted{how}", describe(&found)))
             })
@@ -136,32 +135,25 @@ pub(crate) async fn run(node: &Node, command: Repository) -> anyhow::Result<()> 
     }
 }
 
-async fn has_trash(node: &admin::Node) -> Result<bool, admin::Error> {
-    // The public port deletes no repository of a user without a trash.
-    Ok(matches!(node, admin::Node::Api(_)) || node.ask(GetStatus::default()).await?.feature_level >= REMOVAL_LEVEL)
-}
-
 async fn content(node: &admin::Node, name: &str) -> Result<browse::Repository, admin::Error> {
     Ok(node.ask(ListImages { repository: name.to_owned(), ..ListImages::default() }).await?.repository)
 }
 
 async fn delete(node: &Node, name: String, yes: bool, purge: bool) -> anyhow::Result<()> {
     let asked = node.open()?;
-    let has_trash = has_trash(&asked).await?;
-    let is_final = purge || !has_trash;
     if !yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
         let what = match content(&asked, &name).await {
             Ok(found) => describe(&found),
-            // An older node cannot tell, and none describes a repository in the trash.
-            Err(admin::Error::Refused { status, .. }) if status == 501 || purge => {
+            // Nothing describes a repository in the trash.
+            Err(admin::Error::Refused { .. }) if purge => {
                 format!("{name} with all its content")
             }
             Err(error) => return Err(error.into()),
         };
-        let warning = if is_final { " This cannot be undone." } else { "" };
+        let warning = if purge { " This cannot be undone." } else { "" };
         ensure!(agrees(&format!("Delete {what}?{warning}"))?, "nothing was deleted");
     }
-    if purge && has_trash {
+    if purge {
         let mut request = PurgeRepository::default();
         request.name.clone_from(&name);
         asked.ask(request).await?;
@@ -169,7 +161,7 @@ async fn delete(node: &Node, name: String, yes: bool, purge: bool) -> anyhow::Re
         asked.ask(DeleteRepository { name: name.clone() }).await?;
     }
     let request = ListDeletedRepositories { name: Some(name.clone()) };
-    let trashed = if is_final { None } else { asked.ask(request).await?.into_iter().next() };
+    let trashed = if purge { None } else { asked.ask(request).await?.into_iter().next() };
     if let Some(trashed) = trashed.as_ref().filter(|trashed| !trashed.runs.is_empty()) {
         output::complain(&format!("warning: images of {name} run in {}", trashed.runs.join(", ")));
     }

@@ -102,7 +102,7 @@ async fn warn_of_patterns(node: &admin::Node, allow: &[String]) {
     print_warnings(node.ask(check).await);
 }
 
-/// An error is ignored: the command has done its work by now, and an older node does not know these requests.
+/// An error is ignored: the command has done its work by now.
 fn print_warnings(warnings: Result<Vec<String>, admin::Error>) {
     warnings.unwrap_or_default().iter().for_each(|warning| output::complain(&format!("warning: {warning}")));
 }

@@ -166,17 +166,7 @@ impl Scanner<'_> {
     async fn post_report(&mut self, image: &str, report: &DetailedReport) -> anyhow::Result<IgnoredAny> {
         // A token in the file may have ended during the scan.
         let (registry, _) = self.connect().await?;
-        let path = format!("/api/v1/scans/{image}");
-        match post(&registry, &path, report).await {
-            // Nodes of release 3461b62 refuse `system`, with no error code of its own. Nothing else in the client matches on a
-            // message of ours.
-            Err(error) if has_status(&error, 400) && format!("{error:#}").contains("expected a body like") => {
-                let mut plain = report.clone();
-                plain.system = None;
-                post(&registry, &path, &plain).await
-            }
-            posted => posted,
-        }
+        post(&registry, &format!("/api/v1/scans/{image}"), report).await
     }
 
     fn print(

@@ -62,13 +62,8 @@ fn status(status: &Status, broken_images: &[String]) -> anyhow::Result<()> {
             line(&format!("  broken images include: {}", broken_images.join(", ")))?;
         }
     }
-    match &status.problem {
-        Some(_) if !status.problems.is_empty() => {}
-        // An older version, which has no list.
-        Some(problem) => line(&format!("problem: {problem}"))?,
-        None if status.feature_level > 0 => line("healthy")?,
-        // An older version, which does not look for problems.
-        None => {}
+    if status.problems.is_empty() && status.feature_level > 0 {
+        line("healthy")?;
     }
     // The notes begin with the further problems.
     lines("note: ", status.notes.get(status.problems.len().saturating_sub(1)..).unwrap_or_default())?;

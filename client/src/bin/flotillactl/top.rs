@@ -65,7 +65,5 @@ fn print(load: &Load, by: Measure) -> anyhow::Result<()> {
         output::line("")?;
     }
     Table::new(["REPOSITORY", "REQUESTS", "BYTES", "REFUSED"]).print(largest(&load.repositories, by).map(recent))?;
-    load.silent_nodes
-        .iter()
-        .try_for_each(|node| output::line(&format!("note: node {node} does not answer, or runs an earlier version")))
+    load.silent_nodes.iter().try_for_each(|node| output::line(&format!("note: node {node} does not answer")))
 }

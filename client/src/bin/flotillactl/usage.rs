@@ -29,7 +29,7 @@ pub(crate) async fn run(node: &Node, Arguments { path }: Arguments) -> anyhow::R
     let asked = node.open()?;
     let usage = asked.ask(GetUsage { path: path.clone().unwrap_or_default() }).await?;
 
-    // Usage leaves out much of what the store holds. An older node, or a caller without a role, gets no breakdown.
+    // Usage leaves out much of what the store holds. A caller without a role gets no breakdown.
     let wants_breakdown = path.is_none() && !node.json;
     let storage = if wants_breakdown { asked.ask(GetStorage::default()).await.ok() } else { None };
     node.show(&usage, print)?;

@@ -5,8 +5,7 @@ use clap::{Subcommand, ValueEnum};
 use flotilla_proto::admin::{
     access::Password,
     namespaces::{
-        self, AddHarborWebhook, AddWebhook, ConfirmWebhook, DeleteWebhook, Delivery, EVENTS, HarborFormat,
-        ListWebhooks, TestWebhook,
+        self, AddWebhook, ConfirmWebhook, DeleteWebhook, Delivery, EVENTS, HarborFormat, ListWebhooks, TestWebhook,
     },
 };
 use serde_json::json;
@@ -103,12 +102,12 @@ pub(crate) async fn run(node: &Node, command: Webhook) -> anyhow::Result<ExitCod
             let url = Password(if url == "-" { policy::read(Path::new("-"))? } else { url });
             let authorization = authorization_file.as_deref().map(policy::read).transpose()?.map(Password);
             let chat = chat || format == Format::Chat;
-            let webhook = AddWebhook { namespace, name: name.clone(), url, authorization, chat, events };
-            match format {
-                Format::Events | Format::Chat => asked.ask(webhook).await?,
-                Format::Harbor => asked.ask(AddHarborWebhook::new(webhook, HarborFormat::Default)).await?,
-                Format::CloudEvents => asked.ask(AddHarborWebhook::new(webhook, HarborFormat::CloudEvents)).await?,
-            }
+            let format = match format {
+                Format::Events | Format::Chat => None,
+                Format::Harbor => Some(HarborFormat::Default),
+                Format::CloudEvents => Some(HarborFormat::CloudEvents),
+            };
+            asked.ask(AddWebhook { namespace, name: name.clone(), url, authorization, chat, format, events }).await?;
             node.show(&json!({ "added": name }), |_| output::line(&format!("the webhook {name} is added")))?;
         }
         Webhook::Test { namespace, name } => {

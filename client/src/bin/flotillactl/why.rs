@@ -21,7 +21,7 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(node: &Node, Arguments { what }: Arguments) -> anyhow::Result<()> {
-    // Older nodes understand this form, and it also finds the content of a deleted repository.
+    // This form also finds the content of a deleted repository.
     let exact = what.parse().ok().and_then(|ImageName { repository, selector }| match selector {
         Selector::Digest(prefix) => Some((repository.to_string(), prefix.whole()?.to_string())),
         Selector::Tag(_) => None,

@@ -2,10 +2,7 @@
 
 use super::Report;
 use crate::harbor::settings::{Project, WebhookTarget};
-use flotilla_proto::admin::{
-    access::Password,
-    namespaces::{AddHarborWebhook, HarborFormat},
-};
+use flotilla_proto::admin::{access::Password, namespaces::HarborFormat};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use url::Url;
@@ -67,7 +64,7 @@ fn format_of(target: &WebhookTarget) -> Option<HarborFormat> {
 fn events(kinds: &[String], is_chat: bool, about: &str, report: &mut Report) -> Vec<String> {
     let mut events = BTreeSet::new();
     for kind in kinds {
-        match event(kind).filter(|event| is_chat || AddHarborWebhook::EVENTS.contains(event)) {
+        match event(kind).filter(|event| is_chat || HarborFormat::EVENTS.contains(event)) {
             Some(event) => _ = events.insert(event.to_owned()),
             None => report.loss(about, &format!("webhook events of the type {kind}")),
         }

@@ -1,12 +1,9 @@
 //! Queries of the policy, robots, accounts and logins.
 
 use super::{Error, Table, View, damaged, decode, get, key, keys::after, prefix_end, scan, split_timed, state};
+use crate::state::levels;
 use bytes::Bytes;
-use flotilla_proto::{
-    browse::Stamp,
-    metadata::{ACCOUNTS_LEVEL, WORK_MAX},
-    wire::metadata as wire,
-};
+use flotilla_proto::{browse::Stamp, metadata::WORK_MAX, wire::metadata as wire};
 
 /// The account of a person.
 #[derive(Clone, Debug, Default)]
@@ -83,9 +80,9 @@ impl View {
             .map(|name| String::from_utf8_lossy(&name).into_owned()))
     }
 
-    /// True if the feature level allows accounts with ids, and robots with teams.
+    /// True if accounts have ids. Only the state of an old backup lacks them.
     pub fn has_accounts(&self) -> Result<bool, Error> {
-        Ok(self.cluster()?.feature_level >= ACCOUNTS_LEVEL)
+        Ok(levels::ACCOUNTS.applies(&self.cluster()?))
     }
 
     /// The record of the person with this name or id.

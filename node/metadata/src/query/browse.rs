@@ -3,9 +3,9 @@
 use super::{RepositoryId, View, text};
 use crate::Error;
 use crate::state::keys::{self, Table, key, prefix_end, timed};
+use crate::state::levels;
 use crate::state::records::get;
 use flotilla_proto::browse::Order;
-use flotilla_proto::metadata::{LOCATIONS_LEVEL, WEB_LEVEL};
 use flotilla_proto::oci::{Digest, DigestPrefix, RepositoryName, Tag};
 use flotilla_proto::wire::metadata as wire;
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ impl View {
     /// True if lists in [`Order::Pushed`] are complete.
     pub fn has_push_order(&self) -> Result<bool, Error> {
         let cluster = self.cluster()?;
-        Ok(cluster.feature_level >= WEB_LEVEL && cluster.unindexed.is_empty())
+        Ok(levels::PUSH_INDEX.applies(&cluster) && cluster.unindexed.is_empty())
     }
 
     /// At most `limit` repositories after a cursor that begin with `start` and are `wanted`. An order without an index is by name.
@@ -187,7 +187,7 @@ impl View {
         ranges: impl IntoIterator<Item = (Digest, Digest)>,
     ) -> Result<Vec<RepositoryId>, Error> {
         let cluster = self.cluster()?;
-        let ranges: Vec<_> = match cluster.feature_level >= LOCATIONS_LEVEL && cluster.unlocated.is_empty() {
+        let ranges: Vec<_> = match levels::DIGEST_INDEX.applies(&cluster) && cluster.unlocated.is_empty() {
             true => ranges
                 .into_iter()
                 .map(|(first, last)| [first, last].map(|digest| key(Table::Location, &[&digest.to_bytes()])))

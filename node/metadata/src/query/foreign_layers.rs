@@ -2,8 +2,9 @@
 //! `state::foreign_layers`.
 
 use super::{Error, Table, View, damaged, key, keys::after, prefix_end, text};
+use crate::state::levels;
 use bytes::Bytes;
-use flotilla_proto::metadata::{CONTENT_LEVEL, ITEMS_MAX};
+use flotilla_proto::metadata::ITEMS_MAX;
 use flotilla_proto::{oci, wire::metadata as wire};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,7 @@ impl View {
     /// True if all manifests reference their foreign layers.
     pub fn references_foreign_layers(&self) -> Result<bool, Error> {
         let cluster = self.cluster()?;
-        Ok(cluster.feature_level >= CONTENT_LEVEL && cluster.foreign_layer_scan.is_none())
+        Ok(levels::FOREIGN_LAYERS.applies(&cluster) && cluster.foreign_layer_scan.is_none())
     }
 
     /// The next step of the scan after the upgrade; `None` if no scan is running. A step covers the live and the deleted manifests

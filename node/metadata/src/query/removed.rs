@@ -1,8 +1,8 @@
 //! The feed of removed blobs, which the blob caches follow (`state::removed`).
 
 use super::{Error, Table, View, damaged, decode, key, prefix_end};
+use crate::state::levels;
 use flotilla_proto::{
-    metadata::PURGE_PLANS_LEVEL,
     oci::Digest,
     wire::metadata::{self as wire, removed::Content},
 };
@@ -49,7 +49,9 @@ impl View {
     /// The removals after a position. `None` while the feature level has no feed.
     pub fn removals(&self, after: Option<&RemovalCursor>) -> Result<Option<Removals>, Error> {
         let cluster = self.cluster()?;
-        let Some(store) = cluster.store.filter(|_| cluster.feature_level >= PURGE_PLANS_LEVEL) else { return Ok(None) };
+        let Some(store) = cluster.store.as_ref().filter(|_| levels::TRASH_INDEX.applies(&cluster)) else {
+            return Ok(None);
+        };
         let cursor = |number: u64| RemovalCursor { cluster_id: store.cluster_id.clone(), number };
         let after_gap = || Some(Removals { cursor: cursor(cluster.removed), has_gap: true, copies: Vec::new() });
         let Some(after) = after.filter(|after| after.cluster_id == store.cluster_id) else { return Ok(after_gap()) };

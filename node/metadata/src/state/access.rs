@@ -3,15 +3,16 @@
 
 use super::apply::{Applied, Machine, apply};
 use super::keys::{Table, key};
+use super::levels;
 use super::records::put;
 use super::recovery::change_cluster;
 use super::tables::{TablesError, TablesMut};
 use crate::{Command, Outcome};
 use bytes::Bytes;
-use flotilla_proto::metadata::{HISTORY_LEVEL, POLICY_VERSIONS};
+use flotilla_proto::metadata::POLICY_VERSIONS;
 use flotilla_proto::{
     admin::namespaces::namespace_of,
-    metadata::{NAMESPACES_LEVEL, REVOCATION_LEVEL, ROBOT_EDITS_LEVEL, ROBOTS_MAX, WORK_MAX, batch_of, operation},
+    metadata::{ROBOTS_MAX, WORK_MAX, batch_of, operation},
     wire::metadata as wire,
 };
 
@@ -34,7 +35,7 @@ pub fn apply_offline(tables: &mut dyn TablesMut, index: u64, command: Command) -
 fn enforce(cluster: &mut wire::Cluster, policy: &wire::Policy) {
     cluster.access.get_or_insert_default().policy_version = policy.version;
     let has_owners = policy.rules.iter().flat_map(|rule| &rule.rights).any(|right| right == "own");
-    if has_owners && cluster.feature_level >= NAMESPACES_LEVEL {
+    if has_owners && levels::NAMESPACES.applies(cluster) {
         cluster.namespaces.get_or_insert_default();
     }
     let (Some(keeping), keep) = (&mut cluster.keeping, policy.keep.as_ref()) else { return };
@@ -85,7 +86,7 @@ impl Machine<'_> {
     }
 
     fn keep_policy_version(&mut self, policy: &wire::Policy) -> Result<(), TablesError> {
-        if self.cluster.feature_level < HISTORY_LEVEL {
+        if !levels::POLICY_HISTORY.applies(&self.cluster) {
             return Ok(());
         }
         let record =
@@ -118,7 +119,7 @@ impl Machine<'_> {
             (None, _) => "deleted",
             (Some(_), None) => "created",
             (Some(robot), Some(before))
-                if is_edit(before, robot) && self.cluster.feature_level >= ROBOT_EDITS_LEVEL =>
+                if is_edit(before, robot) && levels::ROBOT_EDITS_IN_ACTIVITY.applies(&self.cluster) =>
             {
                 "changed the permissions of"
             }
@@ -164,7 +165,7 @@ impl Machine<'_> {
             edited.former = before.former;
         } else if let Some(next) = change.robot.as_mut().filter(|next| has_same_secret(next, &before))
             && before.former.as_ref().is_some_and(|former| former.until_mono == Some(0))
-            && self.cluster.feature_level >= REVOCATION_LEVEL
+            && levels::REVOKED_SECRETS_STAY_REVOKED.applies(&self.cluster)
         {
             // Neither must any other change. `expected` protects only the newest secret.
             next.former = before.former;

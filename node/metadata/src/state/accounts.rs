@@ -3,11 +3,12 @@
 use super::access::done;
 use super::apply::{Applied, Machine};
 use super::keys::{Table, key};
+use super::levels;
 use super::records::{get, put, scan};
 use super::recovery::change_cluster;
 use super::tables::{Tables, TablesError, TablesMut};
 use flotilla_proto::{
-    metadata::{ACCOUNT_NAMES_MAX, ACCOUNTS_LEVEL, NAMES_MAX, WORK_MAX},
+    metadata::{ACCOUNT_NAMES_MAX, NAMES_MAX, WORK_MAX},
     wire::metadata::{self as wire, Standing},
 };
 
@@ -87,7 +88,7 @@ fn set_standing(person: &mut wire::Person, standing: Standing, mono: u64) {
 
 impl Machine<'_> {
     pub(super) fn has_accounts(&self) -> bool {
-        self.cluster.feature_level >= ACCOUNTS_LEVEL
+        levels::ACCOUNTS.applies(&self.cluster)
     }
 
     fn next_revision(&mut self) -> u64 {

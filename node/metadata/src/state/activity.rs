@@ -3,11 +3,12 @@
 
 use super::apply::{Applied, Machine};
 use super::keys::{Table, key};
+use super::levels;
 use super::records::{damaged, decode, scan};
 use super::tables::{Pair, Tables, TablesError};
 use crate::Outcome;
 use flotilla_proto::admin::namespaces::namespace_of;
-use flotilla_proto::metadata::{ACTIVITY_MAX, HARBOR_WEBHOOKS_LEVEL, QUOTA_WARNING_PERCENT};
+use flotilla_proto::metadata::{ACTIVITY_MAX, QUOTA_WARNING_PERCENT};
 use flotilla_proto::wire::metadata::{self as wire, ActorKind, EventKind, forbidden::Reason};
 
 pub(crate) fn entry(namespace: &str, number: u64) -> Vec<u8> {
@@ -117,7 +118,7 @@ impl Machine<'_> {
 
         // A change without a client, such as a copy by a replication rule, gets the URL that was used last.
         let url = self.registry_url().or_else(|| Some(last_event.request?.url));
-        let url = url.filter(|_| self.cluster.feature_level >= HARBOR_WEBHOOKS_LEVEL).unwrap_or_default();
+        let url = url.filter(|_| levels::URL_IN_ACTIVITY.applies(&self.cluster)).unwrap_or_default();
         // Owners learn who has acted, but not from where.
         let request = Some(wire::RequestInfo { actor: self.actor(), url, ..Default::default() });
         let event = wire::Event {

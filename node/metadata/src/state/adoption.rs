@@ -7,6 +7,7 @@
 use super::apply::{Applied, Machine, UNSUPPORTED, is_digest, is_id};
 use super::guards::{OUTDATED, protect};
 use super::keys::{Table, key, segment};
+use super::levels;
 use super::manifests::MANIFEST_UNKNOWN;
 use super::records::scan;
 use super::repositories::is_name;
@@ -14,7 +15,7 @@ use super::tables::TablesError;
 use super::tags::is_tag;
 use crate::Outcome;
 use bytes::Bytes;
-use flotilla_proto::metadata::{OLD_TREE, REMOVAL_LEVEL, WORK_MAX};
+use flotilla_proto::metadata::{OLD_TREE, WORK_MAX};
 use flotilla_proto::oci::{Digest, Reference};
 use flotilla_proto::wire::metadata as wire;
 use wire::{AdoptObstacle, adopt_item::Change, forbidden::Reason, steer_adoption::Step};
@@ -75,7 +76,7 @@ impl Machine<'_> {
     /// Replaces the remembered digests of links. Returns false if it refuses them.
     fn rebase(&mut self, bases: &[wire::AdoptBase]) -> Result<bool, TablesError> {
         let is_sound = bases.len() <= WORK_MAX && bases.iter().all(|base| base.digest.as_deref().is_none_or(is_digest));
-        if self.cluster.feature_level < REMOVAL_LEVEL || !is_sound {
+        if !levels::ADOPTION_CHOICES.applies(&self.cluster) || !is_sound {
             return Ok(false);
         }
         for base in bases {

@@ -3,15 +3,13 @@
 
 use super::events::Cause;
 use super::keys::{Table, key};
+use super::levels;
 use super::mutant::Mutant;
 use super::records;
 use super::removal::Removal;
 use super::tables::{TablesError, TablesMut};
 use crate::{Command, Outcome};
 use flotilla_proto::{metadata::supported_level, wire::metadata as wire};
-
-/// Feature level at the start of every log, regardless of the version that replays it. `RaiseFeatureLevel` raises it.
-const FIRST_LEVEL: u32 = 1;
 
 /// Error for a command that this version does not know. If the node skipped it, its state would differ from the others, so the
 /// node must stop.
@@ -67,7 +65,7 @@ fn run(
         commands.push((item, command.ok_or_else(|| TablesError(Box::new(UnknownCommand { index, operation })))?));
     }
     let before: Option<wire::Cluster> = records::get(tables, &key(Table::Cluster, &[]))?;
-    let new = || wire::Cluster { feature_level: FIRST_LEVEL, ..wire::Cluster::default() };
+    let new = || wire::Cluster { feature_level: levels::FIRST_LEVEL, ..wire::Cluster::default() };
     let cluster = before.clone().unwrap_or_else(new);
     let mut machine = Machine {
         tables,

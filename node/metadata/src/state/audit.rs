@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn the_last_known_line_of_each_log_stays() {
-        let store = LocalStore::new();
+        let store = LocalStore::default();
         let done = |count| Outcome::Done(wire::Done { count });
         let line = |log: u128| store.view().unwrap().audit_mark(&log.to_be_bytes()).unwrap().map(|mark| mark.line);
         assert_eq!((mark(&store, 1, 5), mark(&store, 1, 4), mark(&store, 2, 1)), (done(1), done(0), done(1)));
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn the_number_of_marks_is_limited() {
-        let store = LocalStore::new();
+        let store = LocalStore::default();
         for log in 0..=LOGS_MAX as u128 {
             mark(&store, log, 1);
         }

@@ -2,13 +2,14 @@
 
 use super::apply::{Applied, Machine, UNSUPPORTED, is_digest, is_id};
 use super::keys::{Table, key};
+use super::levels;
 use super::mutant::Mutant;
 use super::purge::{is_hidden, is_hidden_everywhere};
 use super::repositories::is_name;
 use super::tables::TablesError;
 use crate::Outcome;
 use bytes::Bytes;
-use flotilla_proto::{metadata::KEPT_COPIES_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 use wire::{EventKind, ended::Result as End};
 
 pub(super) const BLOB_UNKNOWN: Outcome = Outcome::BlobUnknown(wire::BlobUnknown {});
@@ -33,7 +34,7 @@ pub(crate) fn prefers_stored_bytes(
 
     // New bytes reach the second store only after its lag. Until then, the loss of the first would break all old images with this
     // blob.
-    let has_second_store = cluster.feature_level >= KEPT_COPIES_LEVEL && cluster.second_store.is_some();
+    let has_second_store = levels::SECOND_PUSH_KEEPS_OBJECTS.applies(cluster) && cluster.second_store.is_some();
     is_recent || has_second_store && upload == Upload::Push
 }
 

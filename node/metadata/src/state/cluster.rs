@@ -2,10 +2,11 @@
 
 use super::apply::{Applied, Machine, UNSUPPORTED, UnknownFeatureLevel};
 use super::keys::{Table, key};
+use super::levels;
 use super::mutant::Mutant;
 use super::tables::TablesError;
 use crate::Outcome;
-use flotilla_proto::metadata::{CONTENT_LEVEL, NODE_ID_BASE, TICK_MAX_MS, VOTERS_MAX, supported_level};
+use flotilla_proto::metadata::{NODE_ID_BASE, TICK_MAX_MS, VOTERS_MAX, supported_level};
 use flotilla_proto::wire::metadata as wire;
 
 /// Maximum number of expired records of each kind removed per tick.
@@ -64,7 +65,7 @@ impl Machine<'_> {
         let had_index = self.has_push_index();
         let had_locations = self.has_locations();
         let had_purge_plans = self.has_purge_plans();
-        if self.cluster.feature_level < CONTENT_LEVEL && command.level >= CONTENT_LEVEL {
+        if !levels::FOREIGN_LAYERS.applies(&self.cluster) && command.level >= levels::FOREIGN_LAYERS.0 {
             self.begin_foreign_layer_scan()?;
         }
         self.cluster.feature_level = self.cluster.feature_level.max(command.level);

@@ -6,11 +6,12 @@
 
 use super::apply::{Applied, Machine, UNSUPPORTED};
 use super::keys::{Table, key};
+use super::levels;
 use super::records::{damaged, decode, scan};
 use super::tables::{TablesError, TablesMut};
 use crate::{Command, Outcome};
 use bytes::Bytes;
-use flotilla_proto::metadata::{ENDPOINTS_MAX, REMOVAL_LEVEL, WEB_LEVEL, WORK_MAX};
+use flotilla_proto::metadata::{ENDPOINTS_MAX, WORK_MAX};
 use flotilla_proto::wire::metadata as wire;
 use prost::Message as _;
 use wire::{ActorKind, EventKind};
@@ -49,8 +50,12 @@ impl Cause {
         let request = match (&operation.request, command) {
             (_, Command::Adopt(_)) => of(ActorKind::Adoption),
             (_, Command::RemoveTags(_) | Command::RemoveImages(_)) => of(ActorKind::Retention),
-            (None, Command::SweepManifests(_)) if cluster.feature_level >= REMOVAL_LEVEL => of(ActorKind::Collection),
-            (request, _) if !has_events(cluster) => request.clone().filter(|_| cluster.feature_level >= WEB_LEVEL),
+            (None, Command::SweepManifests(_)) if levels::ALL_REMOVALS_USE_TRASH.applies(cluster) => {
+                of(ActorKind::Collection)
+            }
+            (request, _) if !has_events(cluster) => {
+                request.clone().filter(|_| levels::ACTORS_WITHOUT_EVENTS.applies(cluster))
+            }
             (None, Command::Collect(_) | Command::SweepManifests(_)) => of(ActorKind::Collection),
             (request, _) => request.clone(),
         };

@@ -3,10 +3,11 @@
 
 use super::apply::Machine;
 use super::keys::{Table, key};
+use super::levels;
 use super::tables::TablesError;
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::{COPIED_TIMES_LEVEL, HISTORY_MAX, UNKNOWN_PUSH_TIME},
+    metadata::{HISTORY_MAX, UNKNOWN_PUSH_TIME},
     wire::metadata as wire,
 };
 
@@ -55,7 +56,7 @@ impl Machine<'_> {
             at_wall: before.at_wall - age,
             at_mono: before.at_mono.saturating_sub(age),
             copied: true,
-            time_unknown: pushed_wall == UNKNOWN_PUSH_TIME && self.cluster.feature_level >= COPIED_TIMES_LEVEL,
+            time_unknown: pushed_wall == UNKNOWN_PUSH_TIME && levels::UNKNOWN_PUSH_TIMES.applies(&self.cluster),
             ..before.clone()
         };
         self.put_tag(repository, name.as_bytes(), Some(&before), &tag)

@@ -1,14 +1,15 @@
 //! What keeps an image from automatic removal. Retention, collection and the eviction of cached images ask here, and so do `why`,
 //! the plan of a policy and the page. `keeping::fate` adds the rules that name tags.
 //!
-//! Apply uses these answers from `REMOVAL_LEVEL` on, so they may only change with a feature level.
+//! Apply uses these answers from feature level 5 on, so they may only change with a feature level.
 
 use super::keys::{Table, key};
+use super::levels;
 use super::records::{get, key_suffixes, scan};
 use super::tables::{Tables, TablesError};
 use super::{cached::is_cached, running, sites};
 use bytes::Bytes;
-use flotilla_proto::metadata::{CONTENT_LEVEL, GC_DELAYS, HOUR_MS, IMAGE_COUNTS_LEVEL, ITEMS_MAX, WORK_MAX};
+use flotilla_proto::metadata::{GC_DELAYS, HOUR_MS, ITEMS_MAX, WORK_MAX};
 use flotilla_proto::{
     oci::{Digest, Reference, attachment},
     wire::metadata as wire,
@@ -69,7 +70,8 @@ pub fn pull_step_ms(rules: &[wire::RetentionRule]) -> u64 {
 /// The same for a manifest without a tag, whose pull keeps its index from `gc.deleteuntagged`; `None` if nothing removes that.
 pub fn platform_step_ms(cluster: &wire::Cluster) -> Option<u64> {
     let untagged_ms = cluster.gc.as_ref()?.delays?.untagged_ms;
-    (untagged_ms > 0 && cluster.feature_level >= IMAGE_COUNTS_LEVEL).then(|| PULL_STEP_MAX_MS.min(untagged_ms / 4))
+    (untagged_ms > 0 && levels::PULLED_PLATFORM_KEEPS_INDEX.applies(cluster))
+        .then(|| PULL_STEP_MAX_MS.min(untagged_ms / 4))
 }
 
 /// True if the actor is the pass that adopts the data of registry:2.
@@ -146,7 +148,7 @@ impl<'a> Holds<'a> {
         if manifest.tags > 0 {
             return Ok(restored);
         }
-        if self.cluster.feature_level >= CONTENT_LEVEL && self.has_subject_elsewhere(manifest)? {
+        if levels::SUBJECT_KEEPS_REFERRERS_ELSEWHERE.applies(&self.cluster) && self.has_subject_elsewhere(manifest)? {
             return Ok(Some(Hold::SubjectElsewhere));
         }
         let undo = Hold::Undo(self.undo_end(manifest)?);

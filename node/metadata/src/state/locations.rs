@@ -1,12 +1,12 @@
 //! The index from a digest to the repositories that have it as a blob, a manifest or a deleted manifest. It exists from
-//! [`LOCATIONS_LEVEL`] on. After the upgrade to it, each tick adds some of the older records.
+//! feature level 5 on. After the upgrade to it, each tick adds some of the older records.
 
 use super::apply::Machine;
 use super::keys::{Table, key, prefix_end};
+use super::levels;
 use super::pushes::INDEXED_PER_TICK;
 use super::tables::TablesError;
 use bytes::Bytes;
-use flotilla_proto::metadata::LOCATIONS_LEVEL;
 
 /// The indexed tables, in the order of their keys. Each key has a repository and a digest.
 pub(super) const LOCATED: [Table; 3] = [Table::Link, Table::Manifest, Table::Trash];
@@ -21,7 +21,7 @@ pub(super) fn location(record: &[u8]) -> Vec<u8> {
 
 impl Machine<'_> {
     pub(super) fn has_locations(&self) -> bool {
-        self.cluster.feature_level >= LOCATIONS_LEVEL
+        levels::DIGEST_INDEX.applies(&self.cluster)
     }
 
     pub(super) fn locate(&mut self, table: Table, repository: &[u8], digest: &[u8]) -> Result<(), TablesError> {

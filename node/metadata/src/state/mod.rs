@@ -4,7 +4,7 @@
 //! records for each.
 //!
 //! `keys` defines the tables and their keys. `apply` matches the commands; the other files implement them, grouped by subject.
-//! [`invariants`] checks that the records are consistent.
+//! `levels` has the rules that depend on the feature level. [`invariants`] checks that the records are consistent.
 
 mod access;
 pub mod accounts;
@@ -25,6 +25,7 @@ pub mod holds;
 mod hours;
 pub mod invariants;
 pub mod keys;
+pub(crate) mod levels;
 mod links;
 pub(crate) mod local_users;
 mod locations;

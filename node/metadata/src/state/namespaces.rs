@@ -4,11 +4,12 @@ use super::access::done;
 use super::activity;
 use super::apply::{Applied, Machine, UNSUPPORTED};
 use super::keys::{Table, key};
+use super::levels;
 use super::records::{get, scan};
 use super::repositories::is_name;
 use super::tables::{Tables, TablesError};
 use flotilla_proto::admin::namespaces::namespace_of;
-use flotilla_proto::metadata::{ALL_WEBHOOKS_MAX, DELIVERIES_MAX, DOCUMENTS_MAX, REVOCATION_LEVEL, WEBHOOKS_MAX};
+use flotilla_proto::metadata::{ALL_WEBHOOKS_MAX, DELIVERIES_MAX, DOCUMENTS_MAX, WEBHOOKS_MAX};
 use flotilla_proto::wire::metadata as wire;
 
 pub(crate) fn webhook_key(namespace: &str, name: &str) -> Vec<u8> {
@@ -132,7 +133,7 @@ impl Machine<'_> {
         self.cluster.namespaces = Some(totals);
         // A confirmed webhook keeps its cursor, and so sends the events of its pause.
         let is_confirmation = target.as_ref().is_some_and(|target| before.is_some() && target.id == expected_id);
-        if is_confirmation && self.cluster.feature_level >= REVOCATION_LEVEL {
+        if is_confirmation && levels::WEBHOOK_CONFIRMATIONS.applies(&self.cluster) {
             self.note_settings(namespace, format!("confirmed the webhook {name}"))?;
             self.put(&record, &wire::Webhook { target: target.clone(), ..stored })?;
         } else if let Some(target) = target {

@@ -1,12 +1,13 @@
-//! Indexes of repositories and tags by their last push, newest first. They exist from [`WEB_LEVEL`] on. After the upgrade to it,
+//! Indexes of repositories and tags by their last push, newest first. They exist from feature level 3 on. After the upgrade to it,
 //! each tick adds some of the older records: first the repositories, then the tags.
 
 use super::apply::Machine;
 use super::keys::{Table, key, prefix_end};
+use super::levels;
 use super::records::{damaged, decode};
 use super::tables::TablesError;
 use bytes::Bytes;
-use flotilla_proto::{metadata::WEB_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 
 /// Number of older records that a tick adds to each index. All other changes wait for it.
 pub(super) const INDEXED_PER_TICK: usize = 2_000;
@@ -29,7 +30,7 @@ pub(super) fn tag_entry(repository: &[u8], name: &[u8], tag: &wire::Tag) -> Vec<
 impl Machine<'_> {
     /// Below this level, even the removal of an absent entry would change the history that nodes compare.
     pub(super) fn has_push_index(&self) -> bool {
-        self.cluster.feature_level >= WEB_LEVEL
+        levels::PUSH_INDEX.applies(&self.cluster)
     }
 
     /// Writes a tag. `before` is its present record.

@@ -1,7 +1,7 @@
 //! Hands the state over to a new cluster after most nodes of the old one were lost (`raft::offline`).
 
 use super::{
-    apply,
+    apply, apply_offline,
     events::add_recovery_event,
     keys::{self, Table, key, prefix_end},
     records::{decode, get, put},
@@ -11,7 +11,7 @@ use super::{
 use crate::Command;
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::{SITES_LEVEL, VOTERS_LEVEL, WORK_MAX, operation},
+    metadata::{MINIMUM_LEVEL, WORK_MAX, operation},
     wire::metadata as wire,
 };
 
@@ -25,13 +25,15 @@ const HOURS_AHEAD: u64 = 7 * 24;
 /// objects of images that were pushed after the last entry, and an operator may still find a disk that knows them. All logins end:
 /// this state may not know that one was revoked.
 pub fn hand_over(tables: &mut dyn TablesMut, index: u64, mut store: wire::Store) -> Result<(), TablesError> {
+    // Only now: the old entries needed their own level. The command also begins to index the older records.
+    apply_offline(tables, index, Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: MINIMUM_LEVEL }))?;
     end_uploads(tables, index)?;
     token_keys::remove_erased(tables)?;
     let record = key(Table::Cluster, &[]);
     let mut cluster: wire::Cluster = get(&*tables, &record)?.unwrap_or_default();
     expect_objects(tables, &cluster)?;
     if let Some(old) = cluster.store.take() {
-        if cluster.origin.is_empty() && cluster.feature_level >= SITES_LEVEL {
+        if cluster.origin.is_empty() {
             cluster.origin.clone_from(&old.cluster_id);
         }
         store.generation = old.generation;
@@ -41,8 +43,6 @@ pub fn hand_over(tables: &mut dyn TablesMut, index: u64, mut store: wire::Store)
     add_recovery_event(tables, &mut cluster, &store.token)?;
     cluster.store = Some(store);
     cluster.second_store = None;
-    // Older versions would lose `earlier`.
-    cluster.feature_level = cluster.feature_level.max(VOTERS_LEVEL);
     if let Some(access) = &mut cluster.access {
         access.era += 1;
     }

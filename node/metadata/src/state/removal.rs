@@ -1,15 +1,16 @@
 //! The one way out. Whoever removes an image, it goes to the trash, and the breaker counts it there.
 //!
 //! During a removal, leases last until the end of `undo`. Records that it only touches remember that end (`held_mono`), so that no
-//! later removal with a shorter lease takes away what the undelete needs. Below [`REMOVAL_LEVEL`], only retention has such terms.
+//! later removal with a shorter lease takes away what the undelete needs. Below feature level 5, only retention has such terms.
 
 use super::apply::{Applied, Machine};
 use super::holds::Holds;
 use super::keys::{Table, key};
+use super::levels;
 use super::tables::TablesError;
 use super::usage::is_counted;
 use bytes::Bytes;
-use flotilla_proto::{admin::namespaces::namespace_of, metadata::REMOVAL_LEVEL, wire::metadata as wire};
+use flotilla_proto::{admin::namespaces::namespace_of, wire::metadata as wire};
 use std::borrow::Cow;
 use wire::EventKind;
 
@@ -33,7 +34,7 @@ pub(super) struct Retention {
 
 impl Machine<'_> {
     pub(super) fn has_removal_level(&self) -> bool {
-        self.cluster.feature_level >= REMOVAL_LEVEL
+        levels::ALL_REMOVALS_USE_TRASH.applies(&self.cluster)
     }
 
     /// Terms of a removal that begins now.

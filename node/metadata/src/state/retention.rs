@@ -3,6 +3,7 @@
 use super::apply::{Applied, Machine, UNSUPPORTED, is_digest};
 use super::cached::is_cached;
 use super::keys::{Table, after, key, prefix_end};
+use super::levels;
 use super::records::{damaged, decode, get, scan};
 use super::removal::{Removal, Retention};
 use super::tables::{Tables, TablesError};
@@ -10,7 +11,7 @@ use super::trash::GoesWith;
 use crate::Outcome;
 use bytes::Bytes;
 use flotilla_proto::admin::namespaces::namespace_of;
-use flotilla_proto::metadata::{HOUR_MS, OWNERSHIP_LEVEL, UNDO_MS, WORK_MAX};
+use flotilla_proto::metadata::{HOUR_MS, UNDO_MS, WORK_MAX};
 use flotilla_proto::wire::metadata as wire;
 use wire::manifest::Waits;
 
@@ -41,7 +42,7 @@ pub fn retention_may_run(cluster: &wire::Cluster) -> bool {
     let is_tripped_by_deletes = gc.breaker && gc.tripped_policy == 0;
     // A policy with retention rules always has an `undo`. The rules of documents are only stored with their confirmation.
     let are_rules_confirmed = cluster.keeping.as_ref().is_some_and(|keeping| keeping.confirmed || keeping.undo_ms == 0);
-    cluster.feature_level >= OWNERSHIP_LEVEL && is_tripped_by_deletes && are_rules_confirmed
+    levels::RETENTION_PASSES_BREAKER.applies(cluster) && is_tripped_by_deletes && are_rules_confirmed
 }
 
 /// The share of [`ITEMS_MAX`] that the removal or the return of a manifest takes.

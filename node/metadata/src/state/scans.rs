@@ -7,12 +7,13 @@
 use super::apply::{Applied, Machine, UNSUPPORTED};
 use super::blobs::Upload;
 use super::keys::{Table, key, prefix_end, queued};
+use super::levels;
 use super::records::scan;
 use super::tables::TablesError;
 use crate::Outcome;
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::{ARRIVAL_MS, REPORTS_LEVEL},
+    metadata::ARRIVAL_MS,
     pattern::matches,
     wire::metadata::{self as wire, EventKind},
 };
@@ -113,7 +114,7 @@ impl Machine<'_> {
 
     /// Gives a new manifest the newest result for its digest whose scanner could have scanned it here.
     pub(super) fn inherit_scan(&mut self, repository: &wire::Repository, digest: &[u8]) -> Result<(), TablesError> {
-        if self.cluster.feature_level < REPORTS_LEVEL || self.cluster.scanning.is_none() {
+        if !levels::SCANS_FOLLOW_DIGEST.applies(&self.cluster) || self.cluster.scanning.is_none() {
             return Ok(());
         }
         let mut results = Vec::new();
@@ -193,7 +194,7 @@ impl Machine<'_> {
 
     /// Deletes the result of a manifest that has gone. From feature level 5 on, it stays while the trash has the manifest.
     pub(super) fn drop_scan(&mut self, repository: &[u8], digest: &[u8]) -> Result<(), TablesError> {
-        if self.cluster.feature_level >= REPORTS_LEVEL {
+        if levels::SCANS_FOLLOW_DIGEST.applies(&self.cluster) {
             for table in [Table::Manifest, Table::Trash] {
                 if self.tables.get(&key(table, &[repository, digest]))?.is_some() {
                     return Ok(());
@@ -204,7 +205,7 @@ impl Machine<'_> {
             self.delete(&key(Table::Scan, &[repository, digest]))?;
             self.set_findings([repository, digest], None)?;
         }
-        if self.cluster.feature_level >= REPORTS_LEVEL {
+        if levels::SCANS_FOLLOW_DIGEST.applies(&self.cluster) {
             self.delete(&key(Table::Blocked, &[repository, digest]))?;
         }
         Ok(())

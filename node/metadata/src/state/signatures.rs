@@ -1,19 +1,19 @@
-//! Signatures and attestations that cosign attaches to an image by a tag (`oci::cosign`). From [`SIGNATURES_LEVEL`] on, they follow
+//! Signatures and attestations that cosign attaches to an image by a tag (`oci::cosign`). From feature level 4 on, they follow
 //! their image as referrers do. When it is removed, the tags go to the trash, and their manifests are `lost` (`roots`). When it
 //! is undeleted or pushed again within the grace period, they return. A tag that was deleted by itself stays deleted.
 //! From feature level 5 on, the same holds for the tag that lists the referrers of an image (`oci::attachment`).
 
 use super::apply::Machine;
 use super::keys::{Table, key};
+use super::levels;
 use super::tables::TablesError;
 use super::trash::GoesWith;
-use flotilla_proto::metadata::SIGNATURES_LEVEL;
 use flotilla_proto::oci::{Digest, Tag, attachment, cosign};
 use flotilla_proto::wire::metadata as wire;
 
 impl Machine<'_> {
     pub(super) fn signature_tags(&self, repository: &wire::Repository, image: &[u8]) -> Vec<Tag> {
-        if self.cluster.feature_level < SIGNATURES_LEVEL || repository.draining {
+        if !levels::COSIGN_TAGS_FOLLOW_IMAGE.applies(&self.cluster) || repository.draining {
             return Vec::new();
         }
         self.tags_named_after(image)

@@ -3,10 +3,11 @@
 
 use super::apply::{Applied, Machine, UNSUPPORTED};
 use super::keys::{Table, key};
+use super::levels;
 use super::tables::TablesError;
 use crate::Outcome;
 use flotilla_proto::{
-    metadata::{STORES_LEVEL, SWITCH_MS},
+    metadata::SWITCH_MS,
     wire::metadata::{self as wire, steer_stores::Step},
 };
 
@@ -15,7 +16,7 @@ const SWEPT_AGAIN_MAX: u64 = 100_000;
 
 impl Machine<'_> {
     pub(super) fn steer_stores(&mut self, command: &wire::SteerStores) -> Applied {
-        let Some(step) = command.step.filter(|_| self.cluster.feature_level >= STORES_LEVEL) else {
+        let Some(step) = command.step.filter(|_| levels::SECOND_STORE.applies(&self.cluster)) else {
             return Ok(UNSUPPORTED);
         };
         let mono = self.cluster.mono;

@@ -5,6 +5,7 @@ use super::apply::{Applied, Machine};
 use super::cached::is_cached;
 use super::foreign_layers::required_blobs;
 use super::keys::{Table, key, queued, split_queued};
+use super::levels;
 use super::manifests::MANIFEST_UNKNOWN;
 use super::mutant::Mutant;
 use super::records::{damaged, scan};
@@ -14,7 +15,7 @@ use super::tags::TAG_UNKNOWN;
 use super::trash_index::ENTRIES_PER_COMMAND;
 use crate::Outcome;
 use bytes::Bytes;
-use flotilla_proto::metadata::{REPORTS_LEVEL, TAGS_DELETED_MAX, WORK_MAX};
+use flotilla_proto::metadata::{TAGS_DELETED_MAX, WORK_MAX};
 use flotilla_proto::wire::metadata as wire;
 use wire::EventKind;
 
@@ -130,7 +131,7 @@ impl Machine<'_> {
         };
         let limit = command.tags_max.clamp(1, TAGS_DELETED_MAX);
         let (tags, more) = self.restore_tags(&mut repository, digest, &mut manifest, limit)?;
-        if created && self.cluster.feature_level >= REPORTS_LEVEL {
+        if created && levels::SCANS_FOLLOW_DIGEST.applies(&self.cluster) {
             // Otherwise its scan would go with the record in the trash.
             self.put(&key(Table::Manifest, &[&id, digest]), &manifest)?;
         }
@@ -288,7 +289,7 @@ impl Machine<'_> {
         let index_entries = self.remove_from_index(&key(Table::Trash, &[id, digest]))?;
         self.delete_located(&key(Table::Trash, &[id, digest]))?;
         self.delete(&key(Table::TrashBody, &[id, digest]))?;
-        if self.cluster.feature_level >= REPORTS_LEVEL {
+        if levels::SCANS_FOLLOW_DIGEST.applies(&self.cluster) {
             self.drop_scan(id, digest)?;
         }
         self.delete(&queued(Table::TrashDue, until, id, digest))?;

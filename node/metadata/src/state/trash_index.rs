@@ -1,15 +1,16 @@
 //! Indexes that let a purge find what refers to a digest, without reading the whole trash or all condemned lists.
 //!
-//! They exist from [`PURGE_PLANS_LEVEL`] on. After the upgrade to it, each tick adds some of the older records. Until that has ended,
+//! They exist from feature level 8 on. After the upgrade to it, each tick adds some of the older records. Until that has ended,
 //! [`TrashUses`] reads the trash of the repository instead.
 
 use super::apply::Machine;
 use super::keys::{Table, after, key, prefix_end};
+use super::levels;
 use super::purge::each;
 use super::records::{decode, key_suffixes};
 use super::tables::{MemoryTables, Tables, TablesError};
 use bytes::Bytes;
-use flotilla_proto::{metadata::PURGE_PLANS_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 
 /// The indexed tables, in the order of their keys.
 pub(super) const INDEXED: [Table; 3] = [Table::Trash, Table::TrashTag, Table::Condemned];
@@ -33,7 +34,7 @@ pub(crate) enum TrashUse {
 
 /// True if the indexes have all records.
 pub(crate) fn is_complete(cluster: &wire::Cluster) -> bool {
-    cluster.feature_level >= PURGE_PLANS_LEVEL && cluster.unindexed_trash.is_empty()
+    levels::TRASH_INDEX.applies(cluster) && cluster.unindexed_trash.is_empty()
 }
 
 /// The index entries for a record of an indexed table.
@@ -112,7 +113,7 @@ impl TrashUses {
 
 impl Machine<'_> {
     pub(super) fn has_purge_plans(&self) -> bool {
-        self.cluster.feature_level >= PURGE_PLANS_LEVEL
+        levels::TRASH_INDEX.applies(&self.cluster)
     }
 
     fn index_entries_of(&self, record: &[u8]) -> Result<Vec<Vec<u8>>, TablesError> {

@@ -1,4 +1,4 @@
-//! Counters of the bytes in each repository and namespace. They exist from [`KEEPING_LEVEL`] on. After the upgrade to it, each tick
+//! Counters of the bytes in each repository and namespace. They exist from feature level 4 on. After the upgrade to it, each tick
 //! counts some of the older links.
 //!
 //! The children and referrers of a deleted image stay until their review. They are `uncounted` meanwhile, so that a delete makes
@@ -6,12 +6,12 @@
 
 use super::apply::Machine;
 use super::keys::{Table, key, prefix_end};
+use super::levels;
 use super::records::{damaged, decode};
 use super::repository_trash::trash_path;
 use super::tables::TablesError;
 use bytes::Bytes;
-use flotilla_proto::metadata::OWNERSHIP_LEVEL;
-use flotilla_proto::{metadata::KEEPING_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 use std::collections::BTreeSet;
 
 /// Number of older links that a tick counts. All other changes wait for it.
@@ -85,7 +85,7 @@ impl Machine<'_> {
         if self.cluster.keeping.as_ref().is_some_and(|keeping| keeping.guarded_version > 0) {
             return Ok(true);
         }
-        let documents_count = self.cluster.feature_level >= OWNERSHIP_LEVEL && self.cluster.namespaces.is_some();
+        let documents_count = levels::LIMITS_OF_DOCUMENTS.applies(&self.cluster) && self.cluster.namespaces.is_some();
         Ok(documents_count && self.namespace_of(&self.repository_by_id(id)?.name)?.guarded_version > 0)
     }
 
@@ -221,7 +221,7 @@ impl Machine<'_> {
 
     /// Counts some of the links from before the upgrade.
     pub(super) fn count_older_links(&mut self) -> Result<(), TablesError> {
-        if self.cluster.feature_level < KEEPING_LEVEL {
+        if !levels::USAGE_COUNTERS.applies(&self.cluster) {
             return Ok(());
         }
         let (all, since_mono) = (key(Table::Link, &[]), self.cluster.mono);

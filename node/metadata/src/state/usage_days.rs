@@ -8,9 +8,10 @@ use super::{
     keys::{Table, key},
     tables::TablesError,
 };
+use crate::state::levels;
 use flotilla_proto::{
     admin::namespaces::namespace_of,
-    metadata::{HISTORY_LEVEL, HOUR_MS, USAGE_DAYS},
+    metadata::{HOUR_MS, USAGE_DAYS},
     wire::metadata as wire,
 };
 
@@ -29,7 +30,7 @@ impl Machine<'_> {
     }
 
     fn change_today(&mut self, namespace: &str, change: impl FnOnce(&mut wire::UsageDay)) -> Result<(), TablesError> {
-        if self.cluster.feature_level < HISTORY_LEVEL {
+        if !levels::DAILY_USAGE.applies(&self.cluster) {
             return Ok(());
         }
         let record = day_key(self.today(), namespace);

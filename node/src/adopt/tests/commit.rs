@@ -8,7 +8,6 @@ use crate::{
 };
 use flotilla_proto::{
     admin::adoption::{Kind, List, ResolveAdoption, Side},
-    metadata::ADOPTION_LEVEL,
     oci::RepositoryName,
 };
 
@@ -21,7 +20,7 @@ impl World {
     }
 
     async fn refusal(&self, accepted: Option<&str>) -> String {
-        self.desk.end_adoption(accepted).await.unwrap_err().to_string()
+        self.commit(accepted, false).await.unwrap_err().to_string()
     }
 
     async fn choose(&self, tag: Option<&str>, side: Side) -> anyhow::Result<Report> {
@@ -40,8 +39,8 @@ impl World {
 }
 
 #[tokio::test]
-async fn changes_here_are_no_problem_but_must_be_accepted_also_at_level_4() {
-    let world = World::with(ADOPTION_LEVEL, Settings::default()).await;
+async fn changes_here_are_no_problem_but_must_be_accepted() {
+    let world = World::new().await;
     let [_, first, second, third] = ["latest", "v1", "v2", "v3"].map(|tag| world.old.image("app", tag, tag).0);
     assert_eq!(world.list().await.entries, 0);
     world.move_here("latest", &first).await;
@@ -55,8 +54,7 @@ async fn changes_here_are_no_problem_but_must_be_accepted_also_at_level_4() {
     assert_eq!(deleted.entries, 3);
     assert_eq!(world.problems().await, "");
     assert!(world.refusal(Some(&moved.hash)).await.contains("the list differs"));
-    assert!(world.choose(None, Side::There).await.unwrap_err().to_string().contains("cluster upgrade"));
-    assert!(world.desk.end_adoption(Some(&deleted.hash)).await.unwrap().committed);
+    assert!(world.commit(Some(&deleted.hash), false).await.unwrap().committed);
 }
 
 #[tokio::test]
@@ -81,7 +79,7 @@ async fn a_conflict_stops_the_commit_until_a_side_is_chosen() {
     assert_eq!(world.pull("app", "forward").await, Some(forward));
     assert!(world.choose(Some("typo"), Side::There).await.unwrap_err().to_string().contains("app:typo was not found"));
     assert_eq!(world.list().await.entries, 1);
-    assert!(world.desk.commit_adoption(true).await.unwrap().committed);
+    assert!(world.commit(None, true).await.unwrap().committed);
 }
 
 #[tokio::test]
@@ -95,7 +93,7 @@ async fn a_deleted_repository_is_adopted_again() {
     assert_eq!(world.pull("app", "v1").await, Some(tagged));
     assert!(world.pull("app", &untagged).await.is_some());
     assert_eq!(world.list().await.entries, 0);
-    assert!(world.desk.commit_adoption(false).await.unwrap().committed);
+    assert!(world.commit(None, false).await.unwrap().committed);
 }
 
 #[derive(Debug)]
@@ -110,14 +108,15 @@ impl Upstreams for CachesAll {
 #[tokio::test]
 async fn a_repository_that_the_cache_hides_is_only_given_up_as_it_was_shown() {
     let settings = Settings { upstreams: Some(Arc::new(CachesAll)), ..Settings::default() };
-    let world = World::with(FEATURE_LEVEL, settings).await;
+    let world = World::with(settings).await;
     for tag in ["v1", "v2"] {
         world.old.image("billing/api", tag, tag);
         assert_eq!(world.pass(false).await.left, 1);
-        assert!(world.desk.commit_adoption(true).await.is_err(), "nobody has seen the list with {tag}");
+        assert!(world.commit(None, true).await.is_err(), "nobody has seen the list with {tag}");
+        world.desk.review_adoption().await.unwrap();
     }
     assert!(world.problems().await.contains("left 1 entry"));
-    assert!(world.desk.commit_adoption(true).await.unwrap().committed);
+    assert!(world.commit(None, true).await.unwrap().committed);
 }
 
 #[test]

@@ -23,7 +23,6 @@ struct Section {
     key: String,
     r#type: String,
     default: String,
-    level: u32,
     /// True if namespace settings may use the key.
     namespace: bool,
     description: String,
@@ -39,7 +38,6 @@ struct Field {
     key: String,
     r#type: String,
     default: String,
-    level: u32,
     description: String,
 }
 
@@ -52,7 +50,7 @@ impl Reference {
         let start = ["# Policy reference", NOTICE, self.introduction.trim(), "## Top-level keys"];
         let mut blocks = Vec::from(start.map(str::to_owned));
 
-        let columns = ["Key", "Type", "Default", "Feature level", "In namespace settings"];
+        let columns = ["Key", "Type", "Default", "In namespace settings"];
         blocks.push(table(columns, self.sections.iter().map(Section::cells)));
         blocks.extend(self.sections.iter().flat_map(Section::blocks));
         blocks.push(self.syntax.trim().to_owned());
@@ -62,21 +60,19 @@ impl Reference {
 }
 
 impl Section {
-    fn cells(&self) -> [String; 5] {
+    fn cells(&self) -> [String; 4] {
         let namespace = if self.namespace { "yes" } else { "no" }.to_owned();
-        [format!("`{}`", self.key), self.r#type.clone(), self.default.clone(), self.level.to_string(), namespace]
+        [format!("`{}`", self.key), self.r#type.clone(), self.default.clone(), namespace]
     }
 
     fn blocks(&self) -> Vec<String> {
         // Readers arrive here from a search, so the section repeats its row of the overview.
-        let [key, kind, default, level, namespace] = self.cells();
-        let facts = format!(
-            "Type: {kind}. Default: {default}. Minimum feature level: {level}. In namespace settings: {namespace}."
-        );
+        let [key, kind, default, namespace] = self.cells();
+        let facts = format!("Type: {kind}. Default: {default}. In namespace settings: {namespace}.");
         let mut blocks = vec![format!("### {key}"), facts, self.description.trim().to_owned()];
 
         if !self.fields.is_empty() {
-            let columns = ["Key", "Type", "Default", "Feature level", "Description"];
+            let columns = ["Key", "Type", "Default", "Description"];
             blocks.push(table(columns, self.fields.iter().map(Field::cells)));
         }
 
@@ -86,14 +82,14 @@ impl Section {
 }
 
 impl Field {
-    fn cells(&self) -> [String; 5] {
+    fn cells(&self) -> [String; 4] {
         let description = self.description.trim().to_owned();
-        [format!("`{}`", self.key), self.r#type.clone(), self.default.clone(), self.level.to_string(), description]
+        [format!("`{}`", self.key), self.r#type.clone(), self.default.clone(), description]
     }
 }
 
-fn table(columns: [&str; 5], rows: impl Iterator<Item = [String; 5]>) -> String {
-    let head = [columns.map(str::to_owned), ["---"; 5].map(str::to_owned)];
+fn table(columns: [&str; 4], rows: impl Iterator<Item = [String; 4]>) -> String {
+    let head = [columns.map(str::to_owned), ["---"; 4].map(str::to_owned)];
     let lines: Vec<String> = head.into_iter().chain(rows).map(|cells| format!("| {} |", cells.join(" | "))).collect();
     lines.join("\n")
 }

@@ -40,18 +40,6 @@ const KEYLESS: &str = "write `{root: sigstore, issuer: \"https://…\", identity
 /// Longest reason of a block in bytes. Clients get it.
 const REASON_BYTES_MAX: usize = 500;
 
-/// The key and the name of the first part that needs feature level 5.
-pub(super) fn needs_reports(trust: &wire::TrustRules) -> Option<(&'static str, &'static str)> {
-    let parts = [
-        (!trust.roots.is_empty(), ("roots", "a keyless signer")),
-        (!trust.blocked.is_empty(), ("blocked", "a blocked digest")),
-        (trust.exceptions.iter().any(|exception| !exception.digest.is_empty()), ("exceptions", "`digest`")),
-        (trust.rules.iter().any(|rule| rule.blocks_uncovered), ("trust", "`uncovered`")),
-        (trust.rules.iter().any(|rule| rule.blocks_end_of_life), ("trust", "`endoflife`")),
-    ];
-    parts.into_iter().find_map(|(is_used, part)| is_used.then_some(part))
-}
-
 pub(super) fn rule_line(rule: &wire::TrustRule) -> String {
     let names = |key: &str, names: &[String]| (!names.is_empty()).then(|| format!("{key}: {}", list(names)));
     let fields = [

@@ -39,8 +39,8 @@ const NAMESAKE_REPORTED: Duration = Duration::from_secs(3_600);
 /// The moment before a source was asked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::auth) struct Asked {
-    /// Revision of all accounts; `None` below feature level 5.
-    pub(in crate::auth) revision: Option<u64>,
+    /// Revision of all accounts.
+    pub(in crate::auth) revision: u64,
     pub(in crate::auth) mono: u64,
 }
 
@@ -67,15 +67,12 @@ pub(super) enum Stored {
 impl Asked {
     pub(in crate::auth) fn of(view: &View) -> Result<Self, metadata::Error> {
         let cluster = view.cluster()?;
-        Ok(Self {
-            revision: view.has_accounts()?.then(|| cluster.access.unwrap_or_default().revision),
-            mono: cluster.mono,
-        })
+        Ok(Self { revision: cluster.access.unwrap_or_default().revision, mono: cluster.mono })
     }
 
     /// The provider cannot be asked again for a sign-in, so its answer overrules every stored one.
     pub(super) fn of_sign_in(view: &View) -> Result<Self, metadata::Error> {
-        Ok(Self { revision: view.has_accounts()?.then_some(u64::MAX), mono: view.mono()? })
+        Ok(Self { revision: u64::MAX, mono: view.mono()? })
     }
 }
 
@@ -119,12 +116,7 @@ impl Person {
 }
 
 fn confirmation(key: &str, asked: Asked) -> wire::AccountUpdate {
-    wire::AccountUpdate {
-        key: key.to_owned(),
-        revision: asked.revision.unwrap_or(0),
-        mono: asked.mono,
-        ..Default::default()
-    }
+    wire::AccountUpdate { key: key.to_owned(), revision: asked.revision, mono: asked.mono, ..Default::default() }
 }
 
 impl Answer {
@@ -182,17 +174,12 @@ impl Records {
     /// The caller of an answer that a node or a token has kept.
     pub(in crate::auth) fn admit(&self, person: Arc<Person>) -> Result<Arc<Person>, NotVerified> {
         let view = self.metadata.view().map_err(unavailable)?;
-        if !view.has_accounts().map_err(unavailable)? {
-            return Ok(person);
-        }
-        let is_newer = |account: &Account| account.record.revision > person.asked.revision.unwrap_or(0);
+        let is_newer = |account: &Account| account.record.revision > person.asked.revision;
         let mut account = view.account(&person.key).map_err(unavailable)?;
         if account.as_ref().is_some_and(|own| own.record.block.is_some()) {
             return Err(BLOCKED);
         }
-        let has_id = !person.key.is_empty();
-        let claims_name =
-            has_id && !account.as_ref().is_some_and(|own| is_newer(own) || own.record.names.contains(&person.name));
+        let claims_name = !account.as_ref().is_some_and(|own| is_newer(own) || own.record.names.contains(&person.name));
         if claims_name && view.is_name_taken(&person.key, &person.name, &person.password_stamp).map_err(unavailable)? {
             return Err(NAME_TAKEN);
         }
@@ -203,7 +190,7 @@ impl Records {
             return Ok(person);
         };
         check(&account.record)?;
-        if has_id && !has_present_password(&account.record, &person.password_stamp) {
+        if !has_present_password(&account.record, &person.password_stamp) {
             return Err(NEW_PASSWORD);
         }
         Ok(Arc::new(Person { former_password_until_wall: person.former_password_until_wall, ..Person::of(account) }))
@@ -223,8 +210,6 @@ impl Records {
 
     /// Stores the answer that a password or a sign-in has brought, unless the record has it.
     pub(super) async fn store_person(&self, person: &Person) -> Result<Stored, Error> {
-        let Some(revision) = person.asked.revision else { return Ok(Stored::Yes) };
-
         {
             let view = self.metadata.view()?;
             let own = view.account(&person.key)?;
@@ -248,7 +233,7 @@ impl Records {
         Ok(match (view.account(&person.key)?, view.person(&person.name)?) {
             (Some(own), _) if is_stored || person.is_recorded(&own) => Stored::Yes,
             (Some(_), _) => Stored::Overtaken,
-            (None, Some(holder)) if holder.revision > revision => Stored::Overtaken,
+            (None, Some(holder)) if holder.revision > person.asked.revision => Stored::Overtaken,
             (None, Some(_)) => Stored::Refused(NAME_TAKEN),
             (None, None) => Stored::Refused(NO_ROOM),
         })
@@ -267,8 +252,6 @@ impl Records {
         if is_sign_in {
             person.asked = Asked::of_sign_in(&self.view().await?)?;
         }
-        // The feature level may have been raised since the directory was asked.
-        person.asked.revision.get_or_insert(0);
         if let Stored::Refused(reason) = self.store_person(&person).await? {
             return Err(Error::Beyond(reason.to_string()));
         }
@@ -281,26 +264,7 @@ impl Records {
             return Ok(0);
         }
         answers.iter().for_each(|(account, answer)| answer.log(account));
-        if asked.revision.is_some() {
-            let updates = answers.iter().map(|(account, answer)| answer.update(account, asked)).collect();
-            return self.change(wire::UpdateAccounts { updates }).await;
-        }
-        let mut reviews = Vec::new();
-        for (account, answer) in answers {
-            let mut review =
-                wire::Review { name: account.key.clone(), standing: answer.standing().into(), groups: None };
-            match answer {
-                Answer::Ended(..) => {
-                    self.change(wire::RevokeLogins { ids: account.record.logins.clone() }).await?;
-                    continue;
-                }
-                Answer::Accepted(person) if person.groups != account.record.groups => {
-                    review.groups = Some(wire::Groups { names: person.groups.clone() })
-                }
-                Answer::Accepted(_) | Answer::Confirmed | Answer::Suspended(..) => {}
-            }
-            reviews.push(review);
-        }
-        self.change(wire::ReviewPeople { mono: asked.mono, reviews }).await
+        let updates = answers.iter().map(|(account, answer)| answer.update(account, asked)).collect();
+        self.change(wire::UpdateAccounts { updates }).await
     }
 }

@@ -62,7 +62,7 @@ pub struct Person {
     /// Begins with the name of the source and a colon, like the groups.
     pub(super) name: String,
     pub(super) groups: Vec<String>,
-    /// Key of the account. Empty in a token that was issued below feature level 5.
+    /// Key of the account.
     pub(super) key: String,
     pub(super) display_name: String,
     /// Hash that changes with the password, and differs between two accounts of one name.
@@ -104,7 +104,7 @@ impl Person {
             groups: record.groups,
             display_name: record.display_name,
             password_stamp: if record.password_stamp.is_empty() { record.account } else { record.password_stamp },
-            asked: Asked { revision: Some(record.revision), mono: record.confirmed_mono },
+            asked: Asked { revision: record.revision, mono: record.confirmed_mono },
             source: record.source,
             lookup: record.lookup,
             ..Self::default()
@@ -131,7 +131,7 @@ impl Person {
         let (mut groups, mut for_documents): (Vec<String>, Vec<String>) =
             self.groups.iter().cloned().partition(|group| rules.policy_names_group(group));
         let source = self.source.clone();
-        let Some(mut revision) = self.asked.revision else { return Proof::Person { source, groups } };
+        let mut revision = self.asked.revision;
 
         for_documents.retain(|group| rules.document_names_group(group, reach));
         if for_documents.iter().map(String::len).sum::<usize>() <= DOCUMENT_GROUPS_BYTES_MAX {

@@ -19,7 +19,7 @@ use crate::{
 use anyhow::{Context as _, bail, ensure};
 use flotilla_proto::{
     admin::access::Password,
-    metadata::{LOST_REFRESH_LEVEL, secret::is_erased},
+    metadata::secret::is_erased,
     wire::metadata::{self as wire, Standing},
 };
 use std::{sync::Arc, time::Duration};
@@ -85,9 +85,8 @@ impl Records {
                 continue;
             }
             // The mark stays if this node fails before it has stored the answer.
-            let may_be_spent = self.ensure_level(LOST_REFRESH_LEVEL).is_ok();
             let version = self
-                .change(wire::SetRefreshToken { lease_ms: millis(LEASE), may_be_spent, ..change_of(id, &kept) })
+                .change(wire::SetRefreshToken { lease_ms: millis(LEASE), may_be_spent: true, ..change_of(id, &kept) })
                 .await?;
             if version > 0 {
                 return Ok(wire::RefreshToken { version, ..kept });
@@ -136,9 +135,7 @@ impl Provider {
         let tokens = self.refresh(&String::from_utf8_lossy(&leased.token), REFRESH_LIMIT).await;
         let may_be_spent = match &tokens {
             Ok(_) => false,
-            Err(SignInError::Away(error)) if error.is::<Unanswered>() => {
-                records.ensure_level(LOST_REFRESH_LEVEL).is_ok()
-            }
+            Err(SignInError::Away(error)) if error.is::<Unanswered>() => true,
             Err(_) => leased.may_be_spent,
         };
         let next = tokens.as_ref().ok().and_then(|tokens| self.refresh_token(tokens));

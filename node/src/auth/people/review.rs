@@ -60,8 +60,6 @@ pub struct Round {
     lanes: BTreeMap<(String, bool), Lane>,
     /// True if this node has led at the last step. A new leader begins at once.
     led: bool,
-    /// True if accounts had ids at the last step. Older records get theirs at once.
-    had_accounts: bool,
 }
 
 #[derive(Default)]
@@ -109,12 +107,10 @@ impl Round {
     /// that the leader has not confirmed, because it may lack the settings or the way to the source.
     pub async fn step(&mut self, access: &Access, leads: bool) -> anyhow::Result<u64> {
         let Some(records) = access.records() else { return Ok(0) };
-        let has_accounts = records.metadata.view()?.has_accounts()?;
-        if leads && (!self.led || has_accounts != self.had_accounts) {
+        if leads && !self.led {
             self.lanes.clear();
         }
         self.led = leads;
-        self.had_accounts = has_accounts;
         let mut done = 0;
         for source in access.people().sources() {
             for takes_failing in [false, true] {

@@ -21,7 +21,7 @@ use flotilla_proto::{
         namespaces::namespace_of,
     },
     browse::Time,
-    metadata::{ROBOT_EDITS_LEVEL, ROBOTS_MAX, changes::Change},
+    metadata::{ROBOTS_MAX, changes::Change},
     time,
     wire::metadata as wire,
 };
@@ -109,7 +109,7 @@ impl Robots {
         let allowed = Allowed::parse_list(&allow, ALLOWED_MAX)?;
 
         let view = self.view_for_change(manager).await?;
-        let (full_name, team) = place(&view, manager, &name, &allowed)?;
+        let (full_name, team) = place(manager, &name, &allowed)?;
         let seen = Seen::read(&view, manager)?;
         if view.robot(&full_name)?.is_some() || seen.0.contains_key(&name) {
             return Err(Error::Conflict(format!(
@@ -134,7 +134,6 @@ impl Robots {
         let entries_max = if manager.is_operator_or_admin() { IMPORTED_ALLOWED_MAX } else { ALLOWED_MAX };
         let allowed = Allowed::parse_list(&asked.allow, entries_max)?;
         let view = self.view_for_change(manager).await?;
-        self.records.ensure_level(ROBOT_EDITS_LEVEL)?;
         let seen = Seen::read(&view, manager)?;
         let name = seen.resolve_for_change(manager, &asked.name)?;
         let before = &seen.0[&name];
@@ -269,7 +268,7 @@ impl Robots {
     ) -> Result<Credentials, Error> {
         let cluster = view.cluster()?;
         let by = receiver.name.clone();
-        let receiver = view.has_accounts()?.then_some(receiver);
+        let receiver = Some(receiver);
         drop(view);
         let secret = format!("{SECRET_PREFIX}{}", hex::encode(rand::random::<[u8; 32]>()));
         let mut stored =
@@ -296,8 +295,7 @@ impl Robots {
         by: &str,
     ) -> Result<(), Error> {
         // `robot` has the list that the caller has read. If the stored one differs by now, this change would undo an edit.
-        let has_edits = self.records.ensure_level(ROBOT_EDITS_LEVEL).is_ok();
-        let kept_list = robot.as_ref().filter(|_| before.is_some() && has_edits).map(|robot| robot.allow.clone());
+        let kept_list = robot.as_ref().filter(|_| before.is_some()).map(|robot| robot.allow.clone());
 
         let change = wire::SetRobot { name: name.to_owned(), expected: before.unwrap_or_default().hash, robot };
         match kept_list {
@@ -323,26 +321,15 @@ impl Robots {
 }
 
 /// The full name and the team of a new robot.
-fn place(
-    view: &View,
-    manager: &Manager,
-    name: &str,
-    allowed: &[Allowed],
-) -> Result<(String, Option<wire::Team>), Error> {
+fn place(manager: &Manager, name: &str, allowed: &[Allowed]) -> Result<(String, Option<wire::Team>), Error> {
     let mut full_name = short_name(name).to_owned();
     let mut team = None;
     if let Some(user) = &manager.user {
         let own = user.team_for(allowed)?;
-        if view.has_accounts()? {
-            if let Some(namespace) = user.namespace(&own) {
-                full_name = format!("{namespace}/{full_name}");
-            }
-            team = Some(own);
-        } else {
-            user.may_give(allowed).map_err(|error| {
-                Error::Beyond(format!("{error} before an operator runs flotillactl cluster upgrade"))
-            })?;
+        if let Some(namespace) = user.namespace(&own) {
+            full_name = format!("{namespace}/{full_name}");
         }
+        team = Some(own);
         user.may_take(&full_name)?;
     }
     if name.contains('/') && name != full_name {

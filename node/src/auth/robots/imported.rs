@@ -14,10 +14,9 @@ use crate::{
 };
 use flotilla_proto::{
     admin::{
-        access::{ImportHarborRobot, ImportRobot, LIFE},
+        access::{ImportRobot, LIFE},
         namespaces::namespace_of,
     },
-    metadata::IMPORTED_ROBOTS_LEVEL,
     wire::metadata as wire,
 };
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
@@ -36,13 +35,13 @@ fn is_imported(secret: &wire::RobotSecret) -> bool {
 
 impl Robots {
     /// Returns false if a robot of this name has got its secret here: an import must not undo a rotation.
-    pub(crate) async fn import(&self, manager: &Manager, asked: ImportHarborRobot) -> Result<bool, Error> {
-        let ImportRobot { name, allow, expires, hash, salt } = asked.robot;
+    pub(crate) async fn import(&self, manager: &Manager, asked: ImportRobot) -> Result<bool, Error> {
+        let ImportRobot { name, allow, expires, hash, salt, namespace, dry_run } = asked;
         if !is_name(&name) && !ImportRobot::is_foreign_name(&name) {
             return Err(Error::Invalid("expected the name of a robot of Harbor, like robot$pay+ci".to_owned()));
         }
         let allowed = Allowed::parse_list(&allow, IMPORTED_ALLOWED_MAX)?;
-        if let Some(namespace) = &asked.namespace
+        if let Some(namespace) = &namespace
             && let Some(entry) = allowed.iter().find(|entry| namespace_of(&entry.pattern) != Some(namespace))
         {
             return Err(Error::Invalid(format!("{entry} is outside the robot's namespace {namespace}")));
@@ -53,7 +52,6 @@ impl Robots {
         };
 
         let view = self.view_for_change(manager).await?;
-        self.records.ensure_level(IMPORTED_ROBOTS_LEVEL)?;
         if let Some(other) = view.robot_with_secret(&hash)?.filter(|other| *other != name) {
             return Err(Error::Conflict(format!("the robot {other} has the same hash: delete it first")));
         }
@@ -67,7 +65,7 @@ impl Robots {
             Some(robot) if robot.secret.as_ref().is_some_and(is_imported) => {}
             Some(_) => return Ok(false),
         }
-        if asked.dry_run {
+        if dry_run {
             return Ok(true);
         }
         let cluster = view.cluster()?;
@@ -91,7 +89,7 @@ impl Robots {
             secret: Some(secret),
             life_ms: life_ms(LIFE)?,
             created_wall: present.as_ref().map_or(now, |robot| robot.created_wall),
-            created_by: if asked.namespace.is_some() { CREATED_BY_HARBOR.to_owned() } else { String::new() },
+            created_by: if namespace.is_some() { CREATED_BY_HARBOR.to_owned() } else { String::new() },
             ..wire::Robot::default()
         };
         let expected = present.and_then(|robot| robot.secret).unwrap_or_default().hash;

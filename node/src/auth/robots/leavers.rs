@@ -27,9 +27,7 @@ impl Robots {
     /// Updates the grace periods of all secrets. Returns the number of changed robots.
     pub(crate) async fn follow_leavers(&self, access: &Access) -> Result<u64, Error> {
         // A standby gets the revocations from its home, whose users it may not know.
-        if self.records.ensure_level(REVOCATION_LEVEL).is_err()
-            || self.records.ensure_users_may_change_access().is_err()
-        {
+        if !self.records.has_level(REVOCATION_LEVEL)? || self.records.ensure_users_may_change_access().is_err() {
             return Ok(0);
         }
 

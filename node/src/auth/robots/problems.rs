@@ -13,11 +13,7 @@ use crate::{
     metadata::{self, View},
 };
 use flotilla_client::words::duration;
-use flotilla_proto::{
-    admin::namespaces::namespace_of,
-    metadata::{HOUR_MS, ROBOT_EDITS_LEVEL},
-    wire::metadata as wire,
-};
+use flotilla_proto::{admin::namespaces::namespace_of, metadata::HOUR_MS, wire::metadata as wire};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -104,11 +100,10 @@ impl Robots {
         let policy = access.policy();
         let find = move |view: &View| {
             let mono = view.mono()?;
-            let warns_teams = view.cluster()?.feature_level >= ROBOT_EDITS_LEVEL;
             let mut findings = Findings::default();
             for (name, record) in view.robots()? {
                 let namespace = namespace_of(&name).unwrap_or_default();
-                let is_for_team = warns_teams && !namespace.is_empty() && !is_revoked(&record);
+                let is_for_team = !namespace.is_empty() && !is_revoked(&record);
                 if let Some(text) = ending(&name, &record, mono).filter(|_| !is_for_team) {
                     findings.add(namespace, text);
                 }
@@ -136,9 +131,6 @@ impl Robots {
 
     /// Adds an event to the namespace of each such robot, once for each secret. Returns the number of events.
     pub(crate) async fn warn_teams(&self) -> Result<u64, Error> {
-        if self.records.ensure_level(ROBOT_EDITS_LEVEL).is_err() {
-            return Ok(0);
-        }
         let find = |view: &View| {
             let mono = view.mono()?;
             let mut warnings = Vec::new();

@@ -17,7 +17,7 @@ use flotilla_client::words::shell_word;
 use flotilla_proto::{
     admin::accounts::{self, Accounts, BlockAccount, Details, LISTED_MAX, ReceivedSecret},
     browse::Time,
-    metadata::{ACCOUNTS_LEVEL, WORK_MAX},
+    metadata::WORK_MAX,
     wire::metadata::{self as wire, Standing},
 };
 
@@ -97,7 +97,6 @@ impl Steward<'_> {
 
     pub(crate) async fn block(&self, asked: BlockAccount) -> Result<Details, StewardError> {
         self.records.view().await?;
-        self.records.ensure_level(ACCOUNTS_LEVEL)?;
         if asked.reason.len() > TEXT_BYTES_MAX {
             return Err(Error::Invalid(format!("the reason has more than {TEXT_BYTES_MAX} bytes")).into());
         }

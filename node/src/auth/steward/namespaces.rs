@@ -26,7 +26,7 @@ use flotilla_proto::{
         namespaces::{ApplyNamespace, Settings, namespace_of},
     },
     browse::Time,
-    metadata::{DOCUMENTS_MAX, EXTENDED_PATTERNS_LEVEL, IMAGE_COUNTS_LEVEL, NAMESPACES_LEVEL},
+    metadata::DOCUMENTS_MAX,
     wire::metadata as wire,
 };
 use std::collections::BTreeSet;
@@ -88,7 +88,6 @@ impl Steward<'_> {
 
     pub(crate) async fn plan_namespace(&self, name: &str, text: &str, author: Author<'_>) -> Result<Planned, Error> {
         let view = self.records.view().await?;
-        self.records.ensure_level(NAMESPACES_LEVEL)?;
         let policy = required_policy(&view)?;
         let in_force = view.document(name)?;
         ensure_room_for_document(&view, &in_force)?;
@@ -110,15 +109,7 @@ impl Steward<'_> {
             }
         };
         let warnings = self.warnings(&document).await?;
-        let needs_level_6 = document.needs_level_6();
-        let needs_level_7 = document.needs_level_7();
         let (mut plan, mut record) = compare(&in_force, document, text);
-        if self.records.ensure_level(IMAGE_COUNTS_LEVEL).is_err() {
-            plan.mistakes.extend(needs_level_6);
-        }
-        if self.records.ensure_level(EXTENDED_PATTERNS_LEVEL).is_err() {
-            plan.mistakes.extend(needs_level_7);
-        }
         record.assignment =
             in_force.assignment.clone().map(|assignment| wire::Assignment { deleted: false, ..assignment });
         plan.warnings = suspended.map(Warning::Other).into_iter().chain(warnings).collect();

@@ -25,7 +25,6 @@ use crate::{
 use flotilla_client::words::size;
 use flotilla_proto::{
     admin::{namespaces::namespace_of, ownership::OWNERS_MAX},
-    metadata::OWNERSHIP_LEVEL,
     wire::metadata as wire,
 };
 use robots::{affected_robots, passing_robots};
@@ -135,7 +134,6 @@ impl Steward<'_> {
         change: OwnershipChange,
     ) -> Result<OwnershipPlan, StewardError> {
         self.records.view().await?;
-        self.records.ensure_level(OWNERSHIP_LEVEL)?;
         self.records.ensure_users_may_change_access()?;
 
         let doubts = match &change {

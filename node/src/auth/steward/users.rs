@@ -23,7 +23,7 @@ use flotilla_proto::{
         users::{AddUser, ImportUsers, ImportedUsers, RemoveUser, ResetPassword, User, UserCredentials},
     },
     browse::Time,
-    metadata::{LOCAL_USERS_LEVEL, WORK_MAX},
+    metadata::WORK_MAX,
     wire::metadata::{self as wire, Standing},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,7 +94,6 @@ impl Steward<'_> {
         let disabled = "local users are not enabled: set auth.local.enabled on all nodes (docs/users.md)";
         let users = self.access.local_users().ok_or_else(|| Error::Conflict(disabled.to_owned()))?;
         self.records.view().await?;
-        self.records.ensure_level(LOCAL_USERS_LEVEL)?;
         Ok(users)
     }
 

@@ -44,13 +44,6 @@ pub enum Proof {
         /// Groups of the caller.
         groups: Vec<String>,
     },
-    /// The password of a user of the directory, below feature level 5.
-    Person {
-        /// Identifies the source.
-        source: String,
-        /// The groups of the caller that the policy named.
-        groups: Vec<String>,
-    },
     /// The login of a workload or of a person.
     Login {
         /// Its id.

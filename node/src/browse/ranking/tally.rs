@@ -36,7 +36,7 @@ struct Rank {
     /// The matching findings of an image, or the images of a group. One critical outweighs any number of others.
     counts: Reverse<Counts>,
     name: String,
-    /// Empty for a group. An `@` precedes it, so that a node of an earlier release refuses the cursor, and does not begin again.
+    /// Empty for a group. In a cursor, an `@` precedes it.
     digest: String,
 }
 

@@ -20,7 +20,7 @@ use crate::{
 use anyhow::Result;
 use flotilla_client::words::shell_word;
 use flotilla_proto::{
-    metadata::{FULL_ACCESS_LEVELS, LOCAL_USERS_LEVEL},
+    metadata::{FULL_ACCESS_LEVELS, MINIMUM_LEVEL},
     wire::metadata as wire,
 };
 use std::collections::BTreeMap;
@@ -58,7 +58,7 @@ pub(super) async fn keep_revocations(
     }
 
     // Below this level, blocks and local users cannot be stored. A higher one could prevent the rollback of an upgrade.
-    let level = latest.cluster.feature_level.min(LOCAL_USERS_LEVEL);
+    let level = latest.cluster.feature_level.min(MINIMUM_LEVEL);
     let restored = state.view()?.cluster()?;
     if restored.feature_level < level {
         state.change(vec![Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })])?;

@@ -68,7 +68,7 @@ section! {
     /// Settings that only affect HTTP/1.1.
     #[derive(Clone, Copy, Debug)]
     pub struct Http1 {
-        /// Sends HTTP/1.1 header names in lowercase, as releases up to 0.3.0 did. By default, they are capitalized as
+        /// Sends HTTP/1.1 header names in lowercase. By default, they are capitalized as
         /// in registry:2, such as `Docker-Content-Digest`. HTTP/2 header names are always lowercase.
         lowercase_headers: bool = "http.lowercaseheaders", "false";
     }

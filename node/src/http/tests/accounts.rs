@@ -11,6 +11,7 @@ use super::{
     web::{OURS, sign_in},
     *,
 };
+use crate::metadata::state::change_cluster;
 use crate::{
     auth::{
         Policy, Workloads,
@@ -56,6 +57,7 @@ impl Stage {
         Self::at_level(users, FEATURE_LEVEL).await
     }
 
+    /// Below the minimum level, the stage is for writing the data of earlier releases.
     pub(super) async fn at_level(users: &[&str], level: u32) -> Self {
         let (signer, file) = (Signer::rsa("one"), tempfile::NamedTempFile::new().unwrap());
         std::fs::write(file.path(), json!({"keys": [signer.jwk()]}).to_string()).unwrap();
@@ -70,6 +72,9 @@ impl Stage {
         let workloads = Workloads::open(&config::from_yaml(&text, []).unwrap().config.workloads).unwrap();
         let access = Access::new(Policy::authenticated(), Some(passwords(users)), None).with_workloads(workloads);
         let cluster = Cluster::accessed(1, access).await;
+        cluster
+            .metadata
+            .corrupt(|tables| change_cluster(tables, |it| it.feature_level = it.feature_level.min(level)).unwrap());
         cluster.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).unwrap();
         cluster
             .access

@@ -68,7 +68,10 @@ async fn the_index_by_digest_is_filled_beside_changes_after_an_upgrade() {
             }))
             .unwrap();
     }
-    cluster.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: 5 })).unwrap();
+    cluster
+        .metadata
+        .apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: flotilla_proto::metadata::MINIMUM_LEVEL }))
+        .unwrap();
     cluster.remove(&format!("/v2/b/manifests/{image}")).await.expect(202);
     cluster.push_image("c", "v1", b"layer").await;
     for examined in [2_503, 3] {

@@ -8,7 +8,7 @@ use crate::{
     raft::{Content, Handler},
     workers::{Worker, pulls::LastPulls},
 };
-use flotilla_proto::{metadata::CACHE_LEVEL, oci::RepositoryName};
+use flotilla_proto::oci::RepositoryName;
 use futures_util::{FutureExt as _, StreamExt as _, future::join_all, stream};
 use parking_lot::Mutex;
 use std::{io, time::Duration};
@@ -77,8 +77,6 @@ impl World {
         let keys = format!("remoteurl: 'http://{address}', local: ['own/**'], recheck: 0s{keys}");
         let config = config::from_yaml(&format!("storage: {{filesystem: }}\nproxy: {{{keys}}}"), []).unwrap();
         let config = config.config.proxy.unwrap();
-        let level = wire::RaiseFeatureLevel { level: CACHE_LEVEL };
-        cache.metadata.apply(Command::RaiseFeatureLevel(level)).unwrap();
         let mut figures = prometheus_client::registry::Registry::default();
         let mut world = Self {
             upstream,
@@ -363,8 +361,6 @@ async fn images_that_nobody_pulls_make_room_for_others() {
 #[tokio::test]
 async fn a_nearly_full_volume_evicts_the_oldest_images_and_frees_their_space_at_once() {
     let world = World::start(1, "").await;
-    let level = wire::RaiseFeatureLevel { level: flotilla_proto::metadata::PURGE_LEVEL };
-    world.cache.metadata.apply(Command::RaiseFeatureLevel(level)).unwrap();
     let names = ["team/a", "team/b", "team/c", "team/d"];
     for (fill, name) in (1_u8..).zip(names) {
         let layer = vec![fill; 1 << 20];
@@ -571,8 +567,6 @@ async fn a_moved_tag_keeps_its_image_until_the_new_one_is_old_enough() {
 #[tokio::test]
 async fn a_report_protects_the_cached_images_of_short_and_full_names() {
     let world = World::start(1, "").await;
-    let level = flotilla_proto::metadata::REMOVAL_LEVEL;
-    world.cache.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).unwrap();
     let report = flotilla_proto::admin::running::Report {
         images: vec!["nginx:1".to_owned(), "org/app".to_owned(), format!("{}/redis:7", world.prefix.replace('_', ":"))],
         ..Default::default()

@@ -1,11 +1,6 @@
 //! A member's answers to stateless nodes: the offer of a blob, and its blocks. `stateless::protocol` describes the exchange.
 
-use super::{
-    Context,
-    blobs::Source,
-    empty,
-    layouts::{self, LAYOUT},
-};
+use super::{Context, blobs::Source, empty};
 use crate::{
     auth::{Grant, Pull},
     blobstore::ByteStream,
@@ -22,7 +17,7 @@ use flotilla_proto::{
     oci::{Digest, ErrorCode},
     wire::metadata as wire,
 };
-use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header, request::Parts};
+use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use std::{net::IpAddr, ops::Range};
 use tracing::debug;
 
@@ -34,19 +29,13 @@ pub(super) async fn offer(
     source: &Source,
     wanted: &Wanted,
 ) -> Option<Response<Body>> {
-    let new_ticket = async || {
-        let ticket = request.front.access().block_tickets()?.issue(grant, digest).await;
-        ticket.inspect_err(|error| debug!("cannot give a stateless node a ticket: {error}")).ok()
-    };
-
-    match (Wants::of(&request.head.headers)?, source) {
-        (Wants::Offer, _) if is_worth_sharing(source, wanted) => {
-            let offer = describe(grant, digest, source, request.cached().is_some(), new_ticket().await?);
-            Some(in_place_of_blob(OFFER, offer.to_json()))
-        }
-        (Wants::Layout, Source::Store(_, blob)) => layouts::layout(grant, blob, &new_ticket().await?),
-        _ => None,
+    if Wants::of(&request.head.headers)? != Wants::Offer || !is_worth_sharing(source, wanted) {
+        return None;
     }
+
+    let ticket = request.front.access().block_tickets()?.issue(grant, digest).await;
+    let ticket = ticket.inspect_err(|error| debug!("cannot give a stateless node a ticket: {error}")).ok()?;
+    Some(in_place_of_blob(&describe(grant, digest, source, request.cached().is_some(), ticket)))
 }
 
 /// An arriving blob is only offered if it will probably be stored, and only for a read that follows the download. A lazy pull gets
@@ -76,16 +65,15 @@ fn describe(grant: &Grant<Pull>, digest: Digest, source: &Source, is_cached: boo
     Offer { id, repository, digest, size, ticket, is_arriving }
 }
 
-/// A response with an offer or a layout, which has the header `marker`.
-pub(super) fn in_place_of_blob(marker: HeaderName, json: Vec<u8>) -> Response<Body> {
-    let mut response = headers::json(json);
-    response.headers_mut().insert(marker, HeaderValue::from_static("1"));
+fn in_place_of_blob(offer: &Offer) -> Response<Body> {
+    let mut response = headers::json(offer.to_json());
+    response.headers_mut().insert(OFFER, HeaderValue::from_static("1"));
     response.headers_mut().insert(header::CACHE_CONTROL, headers::CACHE_FOR_EVER);
     response
 }
 
 pub(super) fn is_in_place_of_blob(response: &Response<Body>) -> bool {
-    response.headers().contains_key(OFFER) || response.headers().contains_key(LAYOUT)
+    response.headers().contains_key(OFFER)
 }
 
 /// Adds the last headers to any response to a stateless node, after the configured ones.
@@ -114,7 +102,6 @@ pub(in crate::http) async fn answer(
     admission::enter_by_address(head, Some(target.repository.as_str()));
 
     let block = match &target.part {
-        Part::OfLayout(part) => return layouts::answer(front, head, &grant, target, part, ticket).await,
         Part::Offer => None,
         Part::Block(block) => Some(block),
     };
@@ -125,7 +112,7 @@ pub(in crate::http) async fn answer(
     let offer = describe(&grant, target.digest, &source, is_cached, ticket.to_owned());
     match block {
         Some(block) => send_block(front, head, &offer, source, block).await,
-        None => Ok(in_place_of_blob(OFFER, offer.to_json())),
+        None => Ok(in_place_of_blob(&offer)),
     }
 }
 
@@ -198,7 +185,7 @@ impl<'a> StoredBlock<'a> {
 }
 
 /// The objects of a blob, each with its offset in the blob.
-pub(super) fn objects(blob: &Blob) -> impl Iterator<Item = (u64, &wire::Segment)> {
+fn objects(blob: &Blob) -> impl Iterator<Item = (u64, &wire::Segment)> {
     blob.segments.iter().scan(0, |end, object| {
         let start = *end;
         *end += object.length;
@@ -207,11 +194,7 @@ pub(super) fn objects(blob: &Blob) -> impl Iterator<Item = (u64, &wire::Segment)
 }
 
 /// The redirect to an object, if the stateless node asks for one and the settings allow it.
-pub(super) async fn redirect(
-    front: &Front,
-    head: &Parts,
-    object: &wire::Segment,
-) -> Result<Option<Response<Body>>, Error> {
+async fn redirect(front: &Front, head: &Parts, object: &wire::Segment) -> Result<Option<Response<Body>>, Error> {
     if Wants::of(&head.headers) != Some(Wants::Redirect) {
         return Ok(None);
     }

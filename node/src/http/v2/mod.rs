@@ -4,7 +4,6 @@ mod base;
 pub(super) mod blobs;
 pub(super) mod blocks;
 pub mod endpoint;
-mod layouts;
 mod manifests;
 mod referrers;
 mod tags;

@@ -18,7 +18,7 @@ use flotilla_proto::admin::{
     Event,
     access::{ApplyPolicy, GetPolicy, PlanPolicy},
     accounts::{BlockAccount, Details, ListAccounts, ShowAccount, UnblockAccount},
-    ask::{GetCollection, GetProxy, GetRecentEvents, PurgeProxy, SetCollection},
+    ask::{GetCollection, GetEvents, GetProxy, PurgeProxy, SetCollection},
     namespaces::GetNamespace,
     overview::{DescribeNamespaces, GetPolicyHistory, NamespaceTable},
     ownership::{CreateNamespace, DeleteNamespace, SetNamespaceQuota, TransferNamespace},
@@ -345,8 +345,9 @@ impl Page<'_> {
             !is_step_of_push && fields.iter().any(|field| field.to_lowercase().contains(&text))
         };
 
-        let mut asked = GetRecentEvents {
+        let mut asked = GetEvents {
             since: Some(search.since.clone()).filter(|since| !since.is_empty()),
+            newest_first: true,
             before: self.number("before").ok(),
             repository: self.optional("repository"),
         };

@@ -10,10 +10,10 @@ use flotilla_proto::admin::{
     access::{ListRobots, Password},
     keeping::{GetRetention, ListDeletedRepositories, UndoRun},
     namespaces::{
-        AddHarborWebhook, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetNamespace, HarborFormat,
+        AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace, HarborFormat,
         ListWebhooks, PlanNamespace, TestWebhook, namespace_of,
     },
-    overview::{ListMembers, SearchActivity},
+    overview::ListMembers,
 };
 use http::Response;
 
@@ -68,7 +68,7 @@ impl Page<'_> {
             Tab::Webhooks => Content::Webhooks(self.ask(ListWebhooks { namespace }).await?),
             Tab::Activity => {
                 let cursor = self.number("cursor").ok();
-                let filter = SearchActivity { namespace, event: self.field("event"), text: self.field("text"), cursor };
+                let filter = GetActivity { namespace, event: self.field("event"), text: self.field("text"), cursor };
                 Content::Activity(filter.clone(), self.ask(filter).await?)
             }
         })
@@ -80,22 +80,25 @@ impl Page<'_> {
         let name = self.field("name");
         match form.get("action") {
             "add-webhook" => {
-                let request = AddWebhook {
-                    namespace,
-                    name,
-                    url: Password(self.field("url")),
-                    authorization: Some(Password(self.field("authorization"))),
-                    chat: self.field("format") == "chat",
-                    events: self.form.all("event").collect(),
+                let format = match form.get("format") {
+                    "harbor" => Some(HarborFormat::Default),
+                    "cloudevents" => Some(HarborFormat::CloudEvents),
+                    _ => None,
                 };
-                if request.events.is_empty() {
+                let mut events: Vec<String> = self.form.all("event").collect();
+                if events.is_empty() {
                     return Err(Error::Parameter("select at least one event"));
                 }
-                match form.get("format") {
-                    "harbor" => self.ask(harbor_webhook(request, HarborFormat::Default)?).await?,
-                    "cloudevents" => self.ask(harbor_webhook(request, HarborFormat::CloudEvents)?).await?,
-                    _ => self.ask(request).await?,
+                // The form begins with all events selected, so those that Harbor's formats lack are dropped.
+                events.retain(|event| format.is_none() || HarborFormat::EVENTS.contains(&event.as_str()));
+                if events.is_empty() {
+                    return Err(Error::Parameter("select push or delete: the Harbor formats support no other events"));
                 }
+
+                let url = Password(self.field("url"));
+                let authorization = Some(Password(self.field("authorization")));
+                let chat = self.field("format") == "chat";
+                self.ask(AddWebhook { namespace, name, url, authorization, chat, format, events }).await?
             }
             "confirm-webhook" => self.ask(ConfirmWebhook { namespace, name }).await?,
             "delete-webhook" => self.ask(DeleteWebhook { namespace, name }).await?,
@@ -138,13 +141,4 @@ impl Page<'_> {
         self.ask(ApplyNamespace { namespace, text, replaces, removes: self.number("removes").ok() }).await?;
         Ok(None)
     }
-}
-
-/// The form begins with all events selected, so those that Harbor's formats lack are dropped.
-fn harbor_webhook(mut webhook: AddWebhook, format: HarborFormat) -> Result<AddHarborWebhook, Error> {
-    webhook.events.retain(|event| AddHarborWebhook::EVENTS.contains(&event.as_str()));
-    if webhook.events.is_empty() {
-        return Err(Error::Parameter("select push or delete: the Harbor formats support no other events"));
-    }
-    Ok(AddHarborWebhook::new(webhook, format))
 }

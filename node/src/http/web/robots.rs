@@ -173,7 +173,7 @@ impl Page<'_> {
             return self.show(None, move |frame, _| robots::edit_form(frame, &request.name, &robot.allow, None)).await;
         }
 
-        request.allow = allowed_by_form(self.form);
+        request.allow = self.field("allow").replace(", ", ",").split_whitespace().map(str::to_owned).collect();
         if let Err(error) = self.ask(request.clone()).await {
             return self
                 .show(Some(error), move |frame, failure| {
@@ -189,11 +189,8 @@ impl Page<'_> {
     }
 }
 
-/// The list of a new robot, from the ticked rights. Pages of earlier releases send it as the text `allow`.
+/// The list of a new robot, from the ticked rights.
 fn allowed_by_form(form: Query<'_>) -> Vec<String> {
-    if let Some(written) = form.get("allow") {
-        return written.replace(", ", ",").split_whitespace().map(str::to_owned).collect();
-    }
     let entries = |field: &str, rights: &str| -> Vec<String> {
         let patterns = form.get(field).unwrap_or_default().replace(',', " ");
         patterns.split_whitespace().map(|pattern| format!("{pattern}:{rights}")).collect()

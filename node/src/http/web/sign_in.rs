@@ -248,8 +248,7 @@ impl Call<'_> {
         };
         let Err(status) = ended else { return see_other(&frame.path("")) };
         (frame.user, frame.has_logins) = (None, false);
-        let reason = "The session cookie stays valid for up to 8 hours: the cluster has no leader, or still needs \
-                      `flotillactl cluster upgrade`.";
+        let reason = "The session cookie stays valid for up to 8 hours: the cluster has no leader.";
         html(status, forms::failure(frame, "This browser is signed out", &[reason.to_owned()], ""))
     }
 

@@ -32,7 +32,7 @@ use flotilla_proto::{
         Refused,
         purge::{EmptyTrash, Purge, PurgeImage},
     },
-    metadata::{PURGE_LEVEL, PURGE_PLANS_LEVEL, WORK_MAX},
+    metadata::{PURGE_PLANS_LEVEL, WORK_MAX},
     wire::metadata as wire,
 };
 use remainders::{Cleanup, Reach};
@@ -45,7 +45,12 @@ const REASON_BYTES_MAX: usize = 256;
 impl Operators {
     pub(super) async fn purge_image(&self, from: &Sender, desk: &Desk, request: PurgeImage) -> Result<Purge> {
         let reason = checked_reason(&request)?;
-        let view = view_for_purge(desk, if request.everywhere { PURGE_PLANS_LEVEL } else { PURGE_LEVEL }).await?;
+        let view = view_for_purge(desk).await?;
+        if request.everywhere && view.cluster()?.feature_level < PURGE_PLANS_LEVEL {
+            bail!(Refused(format!(
+                "this purge needs feature level {PURGE_PLANS_LEVEL}: run `flotillactl cluster upgrade` first"
+            )));
+        }
         let target = target::resolve(&view, &request)?;
         if let PurgeTarget::Image(name, digest) = &target {
             let grant = desk.permit::<Delete>(name.clone())?;
@@ -85,7 +90,7 @@ impl Operators {
     }
 
     pub(super) async fn empty_trash(&self, desk: &Desk, request: EmptyTrash) -> Result<Purge> {
-        let view = view_for_purge(desk, PURGE_LEVEL).await?;
+        let view = view_for_purge(desk).await?;
         let until_wall = request.deleted_until.map_or(view.cluster()?.wall, |until| until.0);
         let notes = notes(&view)?;
         let mut plan = spawn_blocking(move || view.plan_trash_purge(until_wall)).await??;
@@ -171,11 +176,8 @@ fn checked_reason(request: &PurgeImage) -> Result<&str, Refused> {
 }
 
 /// The current state. Fails if it allows no purge.
-async fn view_for_purge(desk: &Desk, level: u32) -> Result<View> {
+async fn view_for_purge(desk: &Desk) -> Result<View> {
     let view = desk.view().await?;
-    if view.cluster()?.feature_level < level {
-        bail!(Refused(format!("this purge needs feature level {level}: run `flotillactl cluster upgrade` first")));
-    }
 
     // The reason may be a wrong reference count, or a restore that nobody has checked yet.
     let gc = view.gc()?.1;

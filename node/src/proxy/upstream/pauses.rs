@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{clock::millis, metadata::View};
 use flotilla_client::error::Refusal;
-use flotilla_proto::{metadata::CACHE_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -69,8 +69,7 @@ impl Upstream {
         let refused = Refused { retry_after: refusal.retry_after, is_exhausted, other_since };
         // Takes effect at once, and also if the pause cannot be replicated.
         let (scope, length) = self.state.lock().limits.refuse(&image.remote, kind, refused);
-        let level = self.metadata.view().and_then(|view| view.cluster()).map_or(0, |cluster| cluster.feature_level);
-        if length >= LONG && level >= CACHE_LEVEL {
+        if length >= LONG {
             let (slot, repository) = ((scope.repository.is_some(), scope.kind), image.remote.to_string());
             let (text, pause_ms) = (refuses(slot, &repository), millis(length).saturating_add(LAG_MS));
             let pause =

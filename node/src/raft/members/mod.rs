@@ -17,7 +17,7 @@ pub(super) use seats::ELASTIC_MIN;
 
 use super::{
     quorum::{self, was_removed},
-    replica::{Replica, handover, propose, upkeep},
+    replica::{Replica, feature_level, handover, propose},
     storage::state_machine::compaction,
     types::{DiskId, NodeInfo, StoredMembership, TypeConfig},
 };
@@ -27,7 +27,7 @@ use crate::{
     metadata::{Command, Outcome},
 };
 use flotilla_proto::{
-    metadata::{VOTERS_LEVEL, VOTERS_MAX},
+    metadata::VOTERS_MAX,
     wire::{cluster as wire, metadata as meta},
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -218,8 +218,9 @@ impl Task {
             self.record_voters(facts.wanted).await;
         }
         let Some(step) = seats::next_step(&facts) else {
-            let auto = self.cluster.as_ref().is_some_and(|cluster| cluster.auto_upgrade);
-            upkeep::raise_feature_level(&self.replica, auto).await;
+            if self.cluster.as_ref().is_some_and(|cluster| cluster.auto_upgrade) {
+                feature_level::upgrade_automatically(&self.replica).await;
+            }
             return self.record_voters(facts.wanted).await;
         };
         if let Err(reason) = self.make(&facts, &step, &metrics.membership_config).await {
@@ -352,7 +353,7 @@ impl Task {
         let state = self.state();
         let (count, first) = (u32::try_from(count).unwrap_or(VOTERS_MAX).min(VOTERS_MAX), self.declared().is_none());
         let is_recorded = if first { state.voters > 0 } else { state.voters == count };
-        if self.cluster.is_none() || is_recorded || state.feature_level < VOTERS_LEVEL {
+        if self.cluster.is_none() || is_recorded {
             return;
         }
         let command = Command::SetVoters(meta::SetVoters { count, first });

@@ -2,7 +2,7 @@
 //! several tasks and two runtimes. On a line, the reader itself writes one small message and reads one.
 //!
 //! A caller owns a line until it has the answer, and closes it if it gives up. So no answer is ever taken for that of a later
-//! question. Lines are only a shortcut: without one, as towards nodes of 3461b62, the caller uses gRPC.
+//! question. Lines are only a shortcut: without one, the caller uses gRPC.
 
 use super::{
     link::{Connection, Stream},

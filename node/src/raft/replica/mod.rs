@@ -6,6 +6,7 @@ pub(super) mod archive;
 pub(super) mod barrier;
 pub(super) mod compare;
 pub(super) mod elections;
+pub(super) mod feature_level;
 pub(super) mod handover;
 pub(super) mod old_disk;
 pub(super) mod opened;
@@ -53,7 +54,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::time::Instant;
+use tokio::{sync::SetOnce, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 /// Time without progress after which a disk counts as hung.
@@ -96,6 +97,8 @@ pub struct Replica {
     pub disk: Arc<Disk>,
     /// True while this node lacks the blob store that other nodes have.
     pub lacks_store: AtomicBool,
+    /// Set once the state has the lowest feature level at which a node serves.
+    pub has_minimum_level: SetOnce<()>,
     /// Cancelled when the node stops.
     pub stopping: CancellationToken,
     started: Instant,
@@ -156,6 +159,7 @@ impl Replica {
             archived: Archived::default(),
             disk,
             lacks_store: AtomicBool::new(false),
+            has_minimum_level: SetOnce::new(),
             stopping,
             started,
             heard_ms,

@@ -14,7 +14,7 @@ use crate::{
 };
 use bytes::{BufMut as _, Bytes, BytesMut};
 use flotilla_proto::{
-    metadata::operation,
+    metadata::{MINIMUM_LEVEL, operation},
     wire::{cluster as wire, metadata as meta},
 };
 use openraft::errors::{ClientWriteError, RaftError};
@@ -99,11 +99,17 @@ fn new_operation(replica: &Replica, request: Option<RequestInfo>, command: Comma
     meta::Operation { request, ..operation }.encode_to_vec().into()
 }
 
-/// Fails if the feature level of the cluster is too low for the command.
-fn check_level(replica: &Replica, command: &Command) -> Result<(), Error> {
-    let row = command.row();
+/// Waits until the cluster has the minimum feature level. Fails if the command needs a higher one, which the cluster lacks.
+async fn await_level(replica: &Replica, command: &Command, deadline: Instant) -> Result<(), Error> {
+    if matches!(command, Command::RaiseFeatureLevel(_)) {
+        return Ok(());
+    }
+    let has_minimum = replica.stopping.run_until_cancelled(replica.has_minimum_level.wait());
+    tokio::time::timeout_at(deadline, has_minimum).await.map_err(|_| out_of_time())?.ok_or(Error::Stopping)?;
+
     // Most commands need no look at the state.
-    if !row.is_known_at(0) && !row.is_known_at(replica.state.view()?.cluster()?.feature_level) {
+    let row = command.row();
+    if !row.is_known_at(MINIMUM_LEVEL) && !row.is_known_at(replica.state.view()?.cluster()?.feature_level) {
         return Err(Error::Refused(
             "the cluster does not support this yet: run flotillactl cluster upgrade".to_owned(),
         ));
@@ -115,8 +121,8 @@ fn is_large(operation: &Bytes) -> bool {
     operation.len() > LARGE_BYTES
 }
 
-/// True for an encoded `Operation` that an operator needs even on a full disk: to delete blobs, which includes the upgrade to the
-/// feature level of purges, or to lock somebody out and let an admin in.
+/// True for an encoded `Operation` that an operator needs even on a full disk: to raise the feature level, to delete blobs,
+/// or to lock somebody out and let an admin in.
 fn may_use_reserve(operation: &Bytes) -> bool {
     let command = meta::Operation::decode(operation.clone()).ok().and_then(|operation| operation.command?.kind);
     matches!(
@@ -167,7 +173,7 @@ impl Proposer {
         command: Command,
         deadline: Instant,
     ) -> Result<Outcome, Error> {
-        check_level(&self.replica, &command)?;
+        await_level(&self.replica, &command, deadline).await?;
         let request = request.map(|request| RequestInfo { node: self.replica.me.node_id, ..request });
         let may_revoke = command.may_revoke();
         let operation = new_operation(&self.replica, request, command);
@@ -406,7 +412,6 @@ async fn write(replica: &Replica, operations: &[Bytes], awaits_backup: bool) -> 
 
 /// Proposes `command` on the leader. `None` if this node is not the leader.
 pub(crate) async fn write_command(replica: &Replica, command: Command) -> Result<Option<Outcome>, Error> {
-    check_level(replica, &command)?;
     let Some(written) = write(replica, &[new_operation(replica, None, command)], false).await? else { return Ok(None) };
     written.outcomes.first().map(decode).transpose()
 }

@@ -67,7 +67,7 @@ async fn by_votes(replica: &Replica, round: Round, reader: Reader) -> Option<u64
     try_join_all(calls).await.ok().map(|_| committed.index)
 }
 
-/// Fails unless the vote of a node is for the leader that has written `entry`. Nodes of a41fc3e do not know this call.
+/// Fails unless the vote of a node is for the leader that has written `entry`.
 async fn ask(replica: &Replica, (id, node): (u64, &NodeInfo), entry: LogId, round: Round) -> Result<(), tonic::Status> {
     let request = wire::CurrentVoteRequest {};
     let answer = match replica.lines.call(id, node, Call::CurrentVote(request)).await {

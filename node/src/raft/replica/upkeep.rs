@@ -1,11 +1,8 @@
 //! Background tasks: the leader advances replicated time, and every node publishes metrics. `compaction` purges the log.
 
-use super::{Replica, compare, propose};
+use super::{Replica, propose};
 use crate::{metadata::Command, telemetry::Throttle};
-use flotilla_proto::{
-    metadata::{FULL_ACCESS_LEVELS, NODE_ID_BASE, supported_level},
-    wire::metadata as meta,
-};
+use flotilla_proto::wire::metadata as meta;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -64,40 +61,6 @@ pub(crate) async fn damage(replica: &Replica) -> String {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-}
-
-/// On the leader, raises the cluster's feature level to the highest one that all members support. Without `auto`
-/// (`cluster.autoupgrade`), this happens only in a new cluster, which nobody wants to run with an older version.
-pub(crate) async fn raise_feature_level(replica: &Replica, auto: bool) {
-    // True if this process has taken part in forming the cluster.
-    let is_new = !replica.me.log_seen && replica.me.node_id < NODE_ID_BASE;
-    let Some(known) = common_level(replica).filter(|_| auto || is_new && replica.options.upgrade_new) else { return };
-    let now = replica.state.view().ok().and_then(|view| view.cluster().ok()).map(|cluster| cluster.feature_level);
-    if now.is_none_or(|now| now.max(1) >= known) || upgrade_awaits_policy(replica) {
-        return;
-    }
-    let raise = Command::RaiseFeatureLevel(meta::RaiseFeatureLevel { level: known });
-    match propose::write_command(replica, raise).await {
-        Ok(Some(_)) => tracing::info!("all nodes support feature level {known}: the cluster uses it from now on"),
-        Ok(None) => {}
-        Err(error) => tracing::warn!(%error, "the feature level could not be raised; it will be tried again"),
-    }
-}
-
-/// True if the users have full access only by the default of an earlier release, which the next feature level ends.
-pub(crate) fn upgrade_awaits_policy(replica: &Replica) -> bool {
-    let cluster = replica.state.view().ok().and_then(|view| view.cluster().ok()).unwrap_or_default();
-    let has_policy = cluster.access.is_some_and(|access| access.policy_version > 0);
-    replica.options.upgrade_needs_policy && !has_policy && FULL_ACCESS_LEVELS.contains(&cluster.feature_level)
-}
-
-/// Highest feature level that all members support. `None` if one of them has not answered recently.
-fn common_level(replica: &Replica) -> Option<u32> {
-    let membership = replica.raft.server_metrics().borrow_watched().membership_config.clone();
-    let recent = |id: u64| replica.agreement.last(id).filter(|(ago, _)| *ago < compare::LATELY);
-    let others = compare::others(&replica.me, &membership).into_keys();
-    let levels: Option<Vec<u32>> = others.map(|id| Some(recent(id)?.1.feature_level)).collect();
-    levels?.into_iter().chain([supported_level()]).min()
 }
 
 /// Publishes metrics and logs changes of the leader.

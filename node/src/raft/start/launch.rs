@@ -7,7 +7,8 @@ use crate::raft::{
     members,
     net::{lines::Lines, peers::LocalNode},
     replica::{
-        Replica, barrier::Barrier, compare, elections, handover, opened::Opened, propose::Proposer, succession, upkeep,
+        Replica, barrier::Barrier, compare, elections, feature_level, handover, opened::Opened, propose::Proposer,
+        succession, upkeep,
     },
     storage::state_machine::compaction,
 };
@@ -68,7 +69,13 @@ pub(super) async fn start_replica(
     };
     tracing::info!(raft.node = node_id, raft.cluster = cluster_id, "raft started as node {node_id}");
     let _first_counts = host.parts.set(parts);
+    host.spawn(reach_minimum_level(host.clone()));
     Ok(replica)
+}
+
+async fn reach_minimum_level(host: Arc<Host>) {
+    let Parts { replica, barrier, proposer, .. } = host.parts.wait().await;
+    host.stopping.run_until_cancelled(feature_level::reach_minimum(replica, barrier, proposer)).await;
 }
 
 async fn watch_for_failure(host: Arc<Host>, replica: Arc<Replica>, opened: Arc<Opened>) {

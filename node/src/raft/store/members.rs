@@ -71,10 +71,6 @@ async fn ask_leaders(parts: &Parts, change: NodeChange) -> Result<(), ChangeErro
                 Ok(Some(Answer::Done(_))) => return Ok(()),
                 Ok(Some(Answer::Refused(reason))) => return Err(ChangeError::Refused(reason)),
                 Ok(Some(Answer::NotLeader(_)) | None) => {}
-                Err(status) if status.code() == Code::Unimplemented => {
-                    let reason = "the leader runs an older version: upgrade it first";
-                    return Err(ChangeError::Unavailable(reason.to_owned()));
-                }
                 // The leader's fence is closed.
                 Err(status) if status.code() == Code::Aborted => {
                     return Err(ChangeError::Unavailable(status.message().to_owned()));

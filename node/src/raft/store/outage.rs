@@ -95,12 +95,10 @@ impl RaftStore {
         Some(Members { me: opened.me.node_id, answers, membership })
     }
 
-    /// The committed membership, and true if a voter has a version that writes no beacons.
-    pub(crate) fn committed_members(&self) -> Option<(wire::StoredMembership, bool)> {
-        let members =
-            self.host.parts()?.replica.raft.server_metrics().borrow_watched().committed_membership_config.clone();
-        let is_old = |id: u64| self.agreement().last(id).is_some_and(|(_, answer)| answer.store.is_none());
-        Some((stored_membership_to_wire(&members), members.voter_ids().any(is_old)))
+    /// The committed membership.
+    pub(crate) fn committed_members(&self) -> Option<wire::StoredMembership> {
+        let server = self.host.parts()?.replica.raft.server_metrics();
+        Some(stored_membership_to_wire(&server.borrow_watched().committed_membership_config))
     }
 
     /// Result of the comparisons of this disk with the archive and the other members.

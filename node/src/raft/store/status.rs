@@ -1,7 +1,7 @@
 //! Reasons why a node does not serve, and what it knows about the other members.
 
 use super::RaftStore;
-use crate::raft::replica::upkeep;
+use crate::raft::replica::feature_level;
 use crate::{
     clock::{self, millis},
     problems::Finding,
@@ -221,9 +221,20 @@ impl RaftStore {
         self.known_answers().await
     }
 
-    /// See [`upkeep::upgrade_awaits_policy`].
+    /// See [`feature_level::upgrade_awaits_policy`].
     pub(crate) fn upgrade_awaits_policy(&self) -> bool {
-        self.host.parts().is_some_and(|parts| upkeep::upgrade_awaits_policy(&parts.replica))
+        self.host.parts().is_some_and(|parts| feature_level::upgrade_awaits_policy(&parts.replica))
+    }
+
+    /// True once the state has the lowest feature level at which a node serves.
+    pub(crate) fn has_minimum_level(&self) -> bool {
+        self.host.parts().is_some_and(|parts| parts.replica.has_minimum_level.initialized())
+    }
+
+    /// The reason why this node should not have started Raft, if a member is too old for that level.
+    pub(crate) fn outdated_member(&self) -> Option<String> {
+        let replica = &self.host.parts()?.replica;
+        feature_level::Versions::of(replica).outdated_member(replica.state.feature_level().ok()?)
     }
 
     /// True if this node does not ask that member at present.

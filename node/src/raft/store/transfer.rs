@@ -7,7 +7,6 @@ use crate::raft::{
     replica::compare::{self, LATELY},
 };
 use bytes::Bytes;
-use flotilla_proto::metadata::CACHE_LEVEL;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::{Request, Response, header};
 use http_body_util::{BodyExt as _, Empty};
@@ -27,14 +26,14 @@ impl RaftStore {
         self.host.transfers.store(handler.map(Arc::new));
     }
 
-    /// Id of this node, and of the other members that have recently answered and support transfers. `None` before it has an id.
+    /// Id of this node, and of the other members that have recently answered. `None` before it has an id.
     /// A learner knows that of other learners only after a recent call of [`RaftStore::answers`], or while it has no leader.
     pub fn live_members(&self) -> Option<(u64, Vec<u64>)> {
         let replica = &self.host.parts()?.replica;
         let membership = replica.raft.server_metrics().borrow_watched().membership_config.clone();
         let is_live = |node: &u64| match replica.agreement.last(*node) {
             // Busy nodes answer late, and a node that is passed over causes a second fetch.
-            Some((since, answer)) => since < LATELY * 2 && answer.feature_level >= CACHE_LEVEL,
+            Some((since, _)) => since < LATELY * 2,
             None => replica.elapsed() < LATELY * 2,
         };
         Some((replica.me.node_id, compare::others(&replica.me, &membership).into_keys().filter(is_live).collect()))

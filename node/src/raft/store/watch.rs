@@ -25,7 +25,6 @@ pub(crate) struct ClusterState {
     pub(crate) has_leader: bool,
     /// True if another node leads, and reports no problem.
     pub(crate) has_sound_leader: bool,
-    pub(crate) feature_level: u32,
     /// The record of the primary store. It is known before Raft starts.
     pub(crate) store: Option<meta::Store>,
     /// The id of the copy in the secondary store.
@@ -47,7 +46,6 @@ impl ClusterState {
             is_leader: parts.replica.is_leader() && host.fence().is_none(),
             has_leader: parts.barrier.fresh_age().is_some_and(|age| age < FRESH),
             has_sound_leader: host.has_sound_leader(),
-            feature_level: cluster.feature_level,
             store,
             copy_id: cluster.second_store.map(|copy| copy.id),
             is_switch_wanted: cluster.second_store.is_some_and(|copy| cluster.mono < copy.switch_until_mono),

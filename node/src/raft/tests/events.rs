@@ -1,8 +1,8 @@
 //! Events on real nodes: all nodes have the same ones, also after a change of the leader.
 
-use super::cluster::{Cluster, soon, until};
+use super::cluster::{Cluster, soon};
 use crate::metadata::{MetadataStore, RequestInfo, Terms};
-use flotilla_proto::{metadata::EVENTS_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 use std::sync::Arc;
 
 fn put(n: u8) -> wire::PutManifest {
@@ -19,8 +19,6 @@ async fn all_nodes_have_the_same_events_with_the_node_that_handled_the_request()
     let mut cluster = Cluster::started(3).await;
     let store = |cluster: &Cluster, node: usize| -> Arc<dyn MetadataStore> { cluster.store(node).clone() };
     let leader = cluster.leader().await;
-    let level = || Some(cluster.store(leader).view().ok()?.cluster().ok()?.feature_level);
-    until("events are known", || level().filter(|level| *level >= EVENTS_LEVEL)).await;
     let settings = Some(wire::EventSettings { on: true, keep_ms: 600_000, bytes_max: 1 << 20 });
     let configure = wire::ConfigureEvents { settings, endpoints: vec!["hook".to_owned()] };
     store(&cluster, leader).change(configure).await.unwrap();

@@ -23,7 +23,7 @@ use crate::{
 };
 use flotilla_proto::{
     browse::Time,
-    metadata::{HOUR_MS, REPORTS_LEVEL},
+    metadata::HOUR_MS,
     oci::{Digest, Reference, RepositoryName},
     trust::{
         self, DetailedFinding, DetailedReport, FAILURE_BYTES_MAX, Finding, LINK_BYTES_MAX, REPORTED_MAX, System,
@@ -241,17 +241,16 @@ impl Success {
             counts: findings::counts(&findings),
             ..Default::default()
         };
+        // A report that names no system must not lift a block for it.
+        let system = self.system.clone().or_else(|| System::of(&before)).unwrap_or_default();
+        scan.set_coverage(system.coverage.into());
+        scan.system = system.name;
+        findings = report.record(findings, known.as_ref(), &self.scope, scan.at_wall);
+
+        let known = known.unwrap_or_default();
         let mut news = String::new();
-        if now.feature_level >= REPORTS_LEVEL {
-            // A scanner of an earlier release names no system, and must not lift a block for it.
-            let system = self.system.clone().or_else(|| System::of(&before)).unwrap_or_default();
-            scan.set_coverage(system.coverage.into());
-            scan.system = system.name;
-            findings = report.record(findings, known.as_ref(), &self.scope, scan.at_wall);
-            let known = known.unwrap_or_default();
-            if known.report != findings.report {
-                news = report.news(&known.worst, view.report_terms(&known.report)?.as_deref());
-            }
+        if known.report != findings.report {
+            news = report.news(&known.worst, view.report_terms(&known.report)?.as_deref());
         }
         let has_changed = view.stored_findings(id, digest)?.is_none_or(|stored| stored != findings);
         Ok(Some(wire::RecordScan { findings: has_changed.then_some(findings), news, ..command(id, *digest, scan) }))
@@ -262,7 +261,7 @@ impl Success {
 fn upload_for(view: &View, report: Report) -> Result<Option<(Report, wire::RecordReport)>, Error> {
     let is_stored = view.report_terms(&report.digest.to_bytes())?.is_some()
         && view.blob_anywhere(&report.digest)?.is_some_and(|blob| !blob.suspect);
-    let is_needed = view.cluster()?.feature_level >= REPORTS_LEVEL && !report.findings.is_empty();
+    let is_needed = !report.findings.is_empty();
     Ok((is_needed && !is_stored).then(|| {
         let command =
             wire::RecordReport { summary: Some(report.summary()), terms: report.terms().into(), ..Default::default() };

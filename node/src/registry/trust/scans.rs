@@ -13,7 +13,7 @@ use crate::{
     },
 };
 use flotilla_proto::{
-    metadata::{HOUR_MS, REPORTS_LEVEL},
+    metadata::HOUR_MS,
     oci::Digest,
     trust::{Due, Wanted},
     wire::metadata as wire,
@@ -67,7 +67,7 @@ pub(super) fn lacks_report(view: &View, id: RepositoryId, digest: &Digest) -> Re
     let findings = view.stored_findings(id, digest)?.unwrap_or_default();
     Ok(match Digest::from_bytes(&findings.report) {
         Some(report) => view.blob_anywhere(&report)?.is_none_or(|blob| blob.suspect),
-        None => findings.first_wall == 0 && view.cluster()?.feature_level >= REPORTS_LEVEL,
+        None => findings.first_wall == 0,
     })
 }
 

@@ -11,7 +11,6 @@ use crate::{
     trust::InForce,
 };
 use flotilla_proto::{
-    metadata::REPORTS_LEVEL,
     trust::{Blocks, Outcome},
     wire::metadata as wire,
 };
@@ -82,9 +81,6 @@ impl TrustService {
     /// One walk finds every cause: a scan, a policy, a deleted signature, or the end of a period.
     pub(crate) async fn announce_blocks(&self, cursor: &mut String) -> Result<u64, Error> {
         let now = self.registry.metadata().view()?.cluster()?;
-        if now.feature_level < REPORTS_LEVEL {
-            return Ok(0);
-        }
 
         let mut walk = Walk::new(cursor, |_| true)?;
         let mut changes = 0;

@@ -11,10 +11,7 @@ use crate::{
     sites::pairing::begin_epoch,
 };
 use flotilla_client::transfer::Error;
-use flotilla_proto::{
-    metadata::SITES_LEVEL,
-    wire::metadata::{self as wire, SiteRole, TaskState},
-};
+use flotilla_proto::wire::metadata::{self as wire, SiteRole, TaskState};
 use std::{sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::Instant};
 
@@ -78,16 +75,10 @@ impl Checks {
 }
 
 impl RuleRun<'_> {
-    fn has_sites_level(&self) -> bool {
-        self.now.feature_level >= SITES_LEVEL
-    }
-
     /// A rule that knows its other side as a foreign registry need not wait for a check.
     pub(super) async fn set_first_course(&mut self) -> anyhow::Result<()> {
-        let own = if self.has_sites_level() { self.link.own_pairing().await? } else { wire::Pairing::default() };
-        if !self.has_sites_level()
-            || own.peer.as_deref() == Some("") && !own.failover && self.queue.get(&Job::Check).is_none()
-        {
+        let own = self.link.own_pairing().await?;
+        if own.peer.as_deref() == Some("") && !own.failover && self.queue.get(&Job::Check).is_none() {
             self.course =
                 Some(Arc::new(self.link.course(Pairings { own, ..Default::default() }, self.progress.restored_wall)?));
             self.checks.due += FOREIGN_INTERVAL;
@@ -107,7 +98,7 @@ impl RuleRun<'_> {
 
     /// Between Flotilla clusters, a rule is not up to date until a check that begins after this moment has found nothing.
     pub(super) fn want_proof(&mut self) {
-        if self.has_sites_level() && !self.is_foreign() {
+        if !self.is_foreign() {
             self.checks.is_wanted = true;
             self.progress.unproven = true;
         }
@@ -134,7 +125,7 @@ impl RuleRun<'_> {
             self.progress.unproven = true;
         }
         let is_due = now >= self.checks.due || self.checks.is_wanted && self.running.is_empty();
-        if !self.has_sites_level() || !is_due || now < self.checks.rested || !self.checks.running.is_empty() {
+        if !is_due || now < self.checks.rested || !self.checks.running.is_empty() {
             return;
         }
         if std::mem::take(&mut self.checks.forgets) {

@@ -47,8 +47,6 @@ enum Flaw {
     Unchecked,
     Removed,
     GapInArchive,
-    /// The leader has a version that writes no beacons.
-    OldLeader,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +70,6 @@ enum Mutant {
     IgnoresChangedBeacon,
     KeepsOldReading,
     ServesInTheDark,
-    TrustsOldVersions,
     IgnoresOwner,
     IgnoresRemoval,
     IgnoresGap,
@@ -115,7 +112,7 @@ impl World {
             *time = BOUND.min(*time + 1);
         }
         // A leader does not miss a node that is no member.
-        if self.led_for.is_some() && !matches!(self.flaw, Flaw::OldLeader | Flaw::Removed) {
+        if self.led_for.is_some() && self.flaw != Flaw::Removed {
             self.beacon_in -= 1;
             if self.beacon_in == 0 {
                 self.has_new_beacon = true;
@@ -134,7 +131,7 @@ impl World {
             is_foreign: self.is_foreign,
             is_removed: self.flaw == Flaw::Removed,
             is_ahead: self.flaw == Flaw::GapInArchive,
-            gets_heartbeats: self.flaw != Flaw::OldLeader,
+            gets_heartbeats: true,
             has_changed: self.reading.is_some_and(|(before, _)| is_new || before.has_changed),
             unchanged_for: seconds(self.seen_for),
         };
@@ -163,7 +160,6 @@ impl Rules {
             (Some(Mutant::IgnoresChangedBeacon), Some(reading)) => reading.has_changed = false,
             (Some(Mutant::KeepsOldReading), Some(reading)) => reading.age = Duration::ZERO,
             (Some(Mutant::ServesInTheDark), None) => facts.majority_is_silent = false,
-            (Some(Mutant::TrustsOldVersions), Some(reading)) => reading.gets_heartbeats = true,
             (Some(Mutant::IgnoresOwner), Some(reading)) => reading.is_foreign = false,
             (Some(Mutant::IgnoresRemoval), Some(reading)) => reading.is_removed = false,
             (Some(Mutant::IgnoresGap), Some(reading)) => reading.is_ahead = false,
@@ -186,8 +182,7 @@ impl Model for Rules {
     type Action = Act;
 
     fn init_states(&self) -> Vec<World> {
-        let flaws =
-            [Flaw::None, Flaw::OtherHistory, Flaw::Unchecked, Flaw::Removed, Flaw::GapInArchive, Flaw::OldLeader];
+        let flaws = [Flaw::None, Flaw::OtherHistory, Flaw::Unchecked, Flaw::Removed, Flaw::GapInArchive];
         let world = |flaw, flags: u8| World {
             flaw,
             led_for: (flags & 1 != 0).then_some(BOUND),
@@ -300,7 +295,6 @@ fn each_rule_for_outages_is_needed() {
         (Mutant::IgnoresChangedBeacon, LEAVES),
         (Mutant::KeepsOldReading, CURRENT),
         (Mutant::ServesInTheDark, CURRENT),
-        (Mutant::TrustsOldVersions, CURRENT),
         (Mutant::IgnoresOwner, OWNER),
         (Mutant::IgnoresRemoval, OWNER),
         (Mutant::IgnoresGap, ARCHIVE),

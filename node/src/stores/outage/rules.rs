@@ -40,7 +40,7 @@ pub(super) struct Reading {
     pub(super) is_removed: bool,
     /// True if the store shows changes that this node cannot get.
     pub(super) is_ahead: bool,
-    /// True if every voter would write heartbeats to this store as the leader.
+    /// True if a leader would write heartbeats to this store. A second store gets them once the cluster has recorded it.
     pub(super) gets_heartbeats: bool,
     /// True if a heartbeat has arrived since this node lost its leader.
     pub(super) has_changed: bool,
@@ -89,7 +89,7 @@ pub(super) fn decide(facts: Facts) -> Verdict {
         );
     }
     if facts.majority_is_silent && !valid().any(|reading| reading.gets_heartbeats) {
-        return StepAside("no quorum, and the blob store cannot tell if a leader of an older version serves");
+        return StepAside("no quorum, and no store that answers can tell if a leader serves");
     }
 
     // The start compares the disk with the primary if that answers. The comparison with the secondary is part of catching up.

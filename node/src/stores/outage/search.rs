@@ -19,7 +19,6 @@ use crate::{
     },
 };
 use anyhow::{Context as _, bail, ensure};
-use flotilla_proto::metadata::{HEARTBEAT_LEVEL, STORES_LEVEL};
 use futures_util::future::{join, join_all};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -106,11 +105,10 @@ impl Search<'_> {
         ensure!(!outage.has_other_store(), "it is not the store of the other nodes");
         // Before Raft has started, this is only known once the node has caught up.
         let cluster = outage.view().and_then(|view| view.cluster()).unwrap_or_default();
-        let may_be_legacy = cluster.feature_level < HEARTBEAT_LEVEL;
 
         let began = Instant::now();
         let report = timeout(READ_WAIT, outage.monitors.recent_report(id, PAUSE));
-        let (report, read) = join(report, heartbeats.read(&**outage.stores.get(id), may_be_legacy)).await;
+        let (report, read) = join(report, heartbeats.read(&**outage.stores.get(id))).await;
         let report = report?;
         read?;
         if let Some(failure) = &report.failure {
@@ -121,12 +119,7 @@ impl Search<'_> {
 
         let announced = heartbeats.newest.as_ref();
         let membership = announced.and_then(|announced| announced.membership.as_ref());
-        let gets_heartbeats = if self.is_primary(id) {
-            // All versions that support this level write heartbeats.
-            cluster.feature_level >= STORES_LEVEL || announced.is_some_and(|announced| !announced.has_old_voter)
-        } else {
-            !may_be_legacy && cluster.second_store.is_some()
-        };
+        let gets_heartbeats = self.is_primary(id) || cluster.second_store.is_some();
         Ok(StoreEvidence {
             reading: Reading {
                 is_foreign,

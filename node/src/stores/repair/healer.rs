@@ -153,7 +153,7 @@ impl Healer {
         segments: &[Segment],
         rate: &Rate,
     ) -> anyhow::Result<bool> {
-        let mut renewal = Renewal::new(&self.metadata.view()?, blob, segments)?;
+        let mut renewal = Renewal::new(blob, segments);
         let is_intact = has_digest(&self.primary, segments, digest, rate, Some(&mut renewal)).await?;
         if is_intact {
             renewal.store(&*self.metadata).await?;

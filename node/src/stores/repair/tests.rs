@@ -16,7 +16,7 @@ use crate::{
     },
 };
 use flotilla_proto::{
-    metadata::{CRC_LEVEL, KEPT_COPIES_LEVEL},
+    metadata::MINIMUM_LEVEL,
     oci::{Algorithm, Digest},
     wire::metadata::{self as wire, Segment, steer_stores::Step},
 };
@@ -47,11 +47,10 @@ struct World {
 
 impl World {
     async fn new(level: u32) -> Self {
-        let metadata = Arc::new(LocalStore::new());
+        let metadata = Arc::new(LocalStore::at_level(level));
         let create =
             wire::CreateStore { cluster_id: "c".to_owned(), incarnation: "i".to_owned(), token: "t".to_owned() };
         metadata.apply(Command::CreateStore(create)).unwrap();
-        metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).unwrap();
 
         let primary = Memory::new();
         primary.allow_overwrites();
@@ -74,7 +73,7 @@ impl World {
     }
 
     async fn with(in_primary: Object, in_secondary: Object) -> Self {
-        let world = Self::new(KEPT_COPIES_LEVEL).await;
+        let world = Self::new(MINIMUM_LEVEL).await;
         let key = world.key();
         for (store, object) in [(&world.primary, in_primary), (&world.secondary, in_secondary)] {
             store.delete(vec![key.clone()]).await;
@@ -174,8 +173,8 @@ async fn an_object_without_checksums_is_read_back_too() {
 /// The blob cache names the blocks of an object without checksums differently, so this drops what it has read before a repair.
 #[tokio::test]
 async fn a_blob_that_is_found_intact_gets_its_missing_checksums() {
-    let world = World::new(CRC_LEVEL - 1).await;
-    world.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: CRC_LEVEL })).unwrap();
+    let world = World::new(MINIMUM_LEVEL).await;
+    crate::checksums::tests::remove_checksums(&world.metadata);
     let crcs = || world.metadata.view().unwrap().segments(&world.blob().segment_list, 1).unwrap()[0].crcs.clone();
     assert!(crcs().is_empty());
 
@@ -193,9 +192,7 @@ async fn a_store_that_was_given_up_does_not_keep_a_blob_from_being_pushed_again(
 
 #[tokio::test]
 async fn a_second_push_keeps_the_object_that_both_stores_have() {
-    for (level, copy_id, keeps) in
-        [(KEPT_COPIES_LEVEL, 7, true), (KEPT_COPIES_LEVEL, 0, false), (KEPT_COPIES_LEVEL - 1, 7, false)]
-    {
+    for (level, copy_id, keeps) in [(MINIMUM_LEVEL, 7, true), (MINIMUM_LEVEL, 0, false), (5, 7, false)] {
         let world = World::new(level).await;
         world.record_copy(copy_id);
         let before = world.key();

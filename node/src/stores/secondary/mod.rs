@@ -61,10 +61,7 @@ use crate::{
     },
 };
 use anyhow::{Context as _, ensure};
-use flotilla_proto::{
-    metadata::STORES_LEVEL,
-    wire::metadata::{self as wire, steer_stores::Step},
-};
+use flotilla_proto::wire::metadata::{self as wire, steer_stores::Step};
 use metrics::Metrics;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
@@ -82,8 +79,6 @@ use tokio::time::Instant;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The same for the upkeep, for which nobody waits.
 const UPKEEP_PAUSE_MAX: Duration = Duration::from_secs(600);
-
-const NEEDS_LEVEL: &str = "backup.store needs feature level 5: run `flotillactl cluster upgrade`";
 
 /// The work of one node for the secondary store. A node without one still needs it to replace a lost primary.
 pub(crate) struct SecondaryStore {
@@ -229,7 +224,7 @@ impl SecondaryStore {
     /// Writes the generation of the primary's marker to the state, which makes all nodes read the markers.
     pub(crate) async fn record_generation(&self) -> anyhow::Result<()> {
         let generation = self.stores.generation();
-        if generation > self.store_record()?.generation && self.has_level()? && !self.stores.is_outdated() {
+        if generation > self.store_record()?.generation && !self.stores.is_outdated() {
             ensure_ours(&*self.raft, &*self.stores.primary()).await?;
             self.steer(Step::Switched(generation)).await?;
         }
@@ -252,10 +247,6 @@ impl SecondaryStore {
 
     fn place(&self) -> anyhow::Result<Place> {
         Ok(place_of(&self.store_record()?))
-    }
-
-    fn has_level(&self) -> anyhow::Result<bool> {
-        Ok(self.raft.view()?.cluster()?.feature_level >= STORES_LEVEL)
     }
 
     fn is_switch_wanted(&self) -> anyhow::Result<bool> {

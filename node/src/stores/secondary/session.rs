@@ -1,7 +1,7 @@
 //! The leader's work on a secondary store that it has claimed. A session ends with a switch, or when the copy can no longer be
 //! continued. The next one then compares all objects, and begins the archive with a new snapshot.
 
-use super::{NEEDS_LEVEL, SecondaryStore, backlog::Backlog, claim::Claimed, copier::Copier, upkeep};
+use super::{SecondaryStore, backlog::Backlog, claim::Claimed, copier::Copier, upkeep};
 use crate::{
     config,
     metadata::MetadataStore as _,
@@ -56,7 +56,6 @@ impl<'a> Session<'a> {
         settings: &'a config::SecondStore,
     ) -> anyhow::Result<Self> {
         node.raft.catch_up().await?;
-        ensure!(node.has_level()?, NEEDS_LEVEL);
         node.record_generation().await?;
 
         let Claimed { claim, was_primary } = node.claim(&pair).await?;

@@ -1,6 +1,6 @@
 //! The state of the copy for operators: `flotillactl store status`, the problems, and the lag.
 
-use super::{NEEDS_LEVEL, SecondaryStore};
+use super::SecondaryStore;
 use crate::{
     clock::millis,
     metadata::MetadataStore as _,
@@ -172,9 +172,7 @@ impl SecondaryStore {
                 second.obstacles.push(problem);
             }
         }
-        if !self.has_level()? {
-            second.obstacles = vec![NEEDS_LEVEL.to_owned()];
-        } else if copy.is_whole {
+        if copy.is_whole {
             match timeout(LOOK_MAX, self.look_at_copy(pair, copy.id)).await.context("it does not answer").flatten() {
                 Ok((last, lag)) => {
                     second.last = Some(Moment { index: last.index, wall: last.wall_ms });

@@ -18,8 +18,7 @@ use flotilla_proto::admin::{
     access::Robot,
     accounts::AccessList,
     keeping::{DeletedRepository, Retention},
-    namespaces::{Activity, Settings, Webhook},
-    overview::SearchActivity,
+    namespaces::{Activity, GetActivity, Settings, Webhook},
 };
 use maud::{Markup, html};
 
@@ -69,7 +68,7 @@ pub(crate) enum Content {
     Members(AccessList),
     /// The same list, of which only the entries for everybody are shown.
     OpenedByPolicy(AccessList),
-    Activity(SearchActivity, Activity),
+    Activity(GetActivity, Activity),
 }
 
 /// One tab of a namespace.

@@ -12,8 +12,7 @@ use flotilla_proto::{
         access::{CreateRobot, Robot},
         accounts::{AccessEntry, AccessList},
         keeping::{DeletedRepository, Retention},
-        namespaces::{Activity, EVENTS, HarborFormat, Webhook},
-        overview::SearchActivity,
+        namespaces::{Activity, EVENTS, GetActivity, HarborFormat, Webhook},
     },
     browse::with_display_name,
 };
@@ -154,7 +153,7 @@ impl Page<'_> {
         }
     }
 
-    pub(super) fn activity(&self, filter: &SearchActivity, activity: &Activity) -> Markup {
+    pub(super) fn activity(&self, filter: &GetActivity, activity: &Activity) -> Markup {
         html! {
             div.card {
                 form.bar.filter action=(self.path()) {

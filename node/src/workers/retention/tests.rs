@@ -69,28 +69,6 @@ async fn ten_thousand_tags_come_back_just_before_undo_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_level_4_after_undo_the_bytes_go_and_only_a_confirmed_removal_passes_the_breaker() {
-    for is_confirmed in [true, false] {
-        let mut world = World::at_level(4);
-        let delays = wire::GcDelays { breaker_floor: 200, ..flotilla_proto::metadata::GC_DELAYS };
-        world.apply_command(Command::ConfigureGc(wire::ConfigureGc { delays: Some(delays) }));
-        (0..10).for_each(|n| world.push_signed_index("app", n * 10, &[format!("pr-{n}")]));
-        world.wait(if is_confirmed { DAY } else { 0 });
-        world.apply("retention: [{repositories: [app], tags: ['*'], pushed: 1d}]\nundo: 3d").await;
-        world.wait(DAY);
-        assert_eq!(world.run().await, 10);
-        for _ in 0..7 {
-            world.wait(DAY);
-            world.collect();
-        }
-        let view = world.view();
-        assert_eq!((view.cluster().unwrap().blobs, view.gc().unwrap().1.breaker), (0, !is_confirmed));
-        assert!(world.desk.undo(1).await.unwrap_err().to_string().contains("has nothing of run 1"));
-        world.check();
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn it_waits_for_collection_and_for_room_in_the_feed() {
     let mut world = World::new();
     world.push("app", 1, &[], &tags("pr", 2_000));
@@ -162,34 +140,12 @@ async fn a_command_spares_what_has_changed_since_it_was_made() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_level_4_what_a_tag_has_left_stays_for_undo() {
-    let mut world = World::at_level(4);
-    world.apply("retention: [{repositories: [app], tags: ['pr-*'], pushed: 1d}]").await;
-    world.push("app", 1, &[], &["latest", "pr-1"]);
-    world.push("app", 2, &[], &["stable"]);
-    world.push("app", 3, &[], &["latest", "stable"]);
-    world.wait(DAY);
-    assert_eq!(world.run().await, 1);
-    for (wait, exist) in [(DAY, [true, true]), (5 * DAY - 1, [true, true]), (DAY + 1, [false, false])] {
-        world.wait(wait);
-        world.collect();
-        assert_eq!([1, 2].map(|image| world.has("app", image)), exist);
-        assert_eq!(
-            world.used("app"),
-            if exist[1] { 220 } else { 110 },
-            "only retention takes an image out of the usage"
-        );
-    }
-    world.check();
-}
-
-#[tokio::test(start_paused = true)]
 #[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 async fn older_data_is_counted_beside_pushes_and_counts_as_pushed_at_the_upgrade() {
     let mut world = World::at_level(3);
     (0..2_100).for_each(|n| world.push(["pay/a", "pay/b"][n as usize % 2], 10 + n, &[], &[format!("old-{n}")]));
     world.wait(100 * DAY);
-    world.raise(4);
+    world.raise(flotilla_proto::metadata::MINIMUM_LEVEL);
     assert!(world.desk.usage(String::new()).await.unwrap().counting);
     world.check();
     for n in 0..200 {

@@ -34,8 +34,8 @@ const USERS: [(&str, &str); 9] = [
 ];
 
 const OF_THE_CLUSTER: &str = "Collect Verify GetVerification RemoveNode ReplaceNode PromoteNode \
-    TransferLeader SetVoters UpgradeCluster GetBackup TakeStore YieldStore GetAdoption RunAdoption CommitAdoption ReviewAdoption \
-    ResolveAdoption AcceptAdoption GetWorkers GetLoad GetAddresses GetStores SwitchStore ReplaceStore RetryCertificate \
+    TransferLeader SetVoters UpgradeCluster GetBackup TakeStore YieldStore GetAdoption RunAdoption CommitAdoption \
+    ResolveAdoption GetWorkers GetLoad GetAddresses GetStores SwitchStore ReplaceStore RetryCertificate \
     PurgeSecondStore";
 
 /// Each other operation: what a caller needs, with `|` between alternatives, and a request that changes nothing. Admins need nothing.
@@ -47,7 +47,6 @@ DeleteRepository: [delete, {name: pay/none}]
 GetProxy: [audit, {}]
 PurgeProxy: [admin, {}]
 GetEvents: [audit, {}]
-GetRecentEvents: [audit, {}]
 GetAuditMarks: [audit, {}]
 ListRepositories: [list | audit, {}]
 ListImages: [pull | audit, {repository: pay/api}]
@@ -74,7 +73,6 @@ AddUser: [admin, {name: ""}]
 ResetPassword: [admin, {name: none}]
 RemoveUser: [admin, {name: none}]
 ImportUsers: [admin, {htpasswd: ""}]
-ImportHarborRobot: [admin, {}]
 EditRobot: [manage, {name: none}]
 ListExpiringRobots: [manage | audit, {}]
 ListAccess: [own | audit, {repository: pay/api}]
@@ -97,7 +95,6 @@ SteerSite: [admin, {rule: none, order: forget}]
 ListDifferences: [audit, {rule: none}]
 ConfirmSite: [admin, {rule: none}]
 PlanTakeover: [audit, {rule: none}]
-FindAffected: [list | audit, {finding: CVE-2099-0001}]
 AcceptTag: [admin, {image: "pay/api:v1"}]
 SearchFindings: [list | audit, {by: cve}]
 GetOwnAccess: [login | audit, {}]
@@ -108,7 +105,6 @@ SetCollection: [admin, {mode: "on"}]
 GetOverview: [login list | audit, {}]
 DescribeNamespaces: [login list | audit, {}]
 ListMembers: [own | audit, {namespace: pay}]
-SearchActivity: [own | audit, {namespace: pay, event: push}]
 GetPolicyHistory: [audit, {}]
 GetCaller: [login | audit, {}]
 ListNamespaces: [login list | audit, {}]
@@ -118,7 +114,6 @@ ApplyNamespace: [own, {namespace: pay, text: "rules: []", replaces: 99}]
 GetActivity: [own | audit, {namespace: pay}]
 ListWebhooks: [own | audit, {namespace: pay}]
 AddWebhook: [own, {namespace: pay, name: a, url: none}]
-AddHarborWebhook: [own, {namespace: pay, name: a, url: none}]
 ConfirmWebhook: [own, {namespace: pay, name: none}]
 DeleteWebhook: [own, {namespace: pay, name: none}]
 TestWebhook: [own, {namespace: pay, name: none}]

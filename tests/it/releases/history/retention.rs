@@ -36,7 +36,7 @@ async fn an_unchanged_policy_removes_nothing_more_after_an_upgrade() {
         start_all(&mut cluster).await;
         let node = &cluster.nodes[0];
         wait_for_retention(node).await;
-        assert_eq!(inventory(node).await, kept, "at the feature level of {release}");
+        assert_eq!(inventory(node).await, kept, "at the minimum feature level, after {release}");
 
         operate(node, "cluster upgrade").await;
         wait_for_retention(node).await;

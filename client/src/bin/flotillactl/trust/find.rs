@@ -7,11 +7,8 @@ use crate::{
 use clap::Args;
 use flotilla_client::{admin, findings};
 use flotilla_proto::{
-    admin::{
-        ask::FindAffected,
-        findings::{FindingGroup, Grouping, ROWS_MAX, Ranking, SearchFindings},
-    },
-    trust::{Affected, Case, Severity},
+    admin::findings::{FindingGroup, Grouping, ROWS_MAX, Ranking, SearchFindings},
+    trust::{Case, Severity},
 };
 
 /// Search for vulnerabilities by image, CVE or package
@@ -53,15 +50,7 @@ pub(super) async fn run(node: &Node, arguments: Arguments) -> anyhow::Result<()>
     arguments.finding.unwrap_or_default().trim().clone_into(&mut request.text);
     request.limit = Some(ROWS_MAX);
 
-    let has_filter = !request.namespace.is_empty() || request.severity.is_some() || request.fixable;
-    let has_options = has_filter || arguments.csv || request.by != Grouping::Image;
-    let connection = node.open()?;
-    let ranking = match search(&connection, request.clone()).await {
-        Err(admin::Error::Refused { status: 501, .. }) if !has_options => {
-            return search_older_node(node, &connection, &request.text).await;
-        }
-        ranking => ranking?,
-    };
+    let ranking = search(&node.open()?, request.clone()).await?;
     if arguments.csv {
         return output::raw(&findings::csv(request.by, &ranking, output::now()));
     }
@@ -119,23 +108,4 @@ fn print_image(case: &Case) -> anyhow::Result<()> {
     let running = case.state.as_ref().filter(|state| !state.runs.is_empty());
     let runs = running.map(|state| format!("; runs in {}", state.runs.join(", "))).unwrap_or_default();
     line(&format!("{}{tag}@{}  {}{runs}", case.holder.repository, case.holder.image.digest, case.finding))
-}
-
-/// Nodes up to release 9f36b9c3 have only this request.
-async fn search_older_node(node: &Node, connection: &admin::Node, text: &str) -> anyhow::Result<()> {
-    output::complain("this node is of an older version, which finds only whole ids and whole package names");
-    let mut all = Affected { next: Some(String::new()), ..Affected::default() };
-    while let Some(cursor) = all.next.take() {
-        let page = connection.ask(FindAffected { finding: text.to_owned(), cursor }).await?;
-        all.images.extend(page.images);
-        all.uncertain += page.uncertain;
-        all.unscanned += page.unscanned;
-        all.next = page.next;
-    }
-
-    node.show(&all, |all| {
-        all.images.iter().try_for_each(print_image)?;
-        line(&format!("{} with {text}", count(all.images.len() as u64, "image")))?;
-        line(&format!("not searched in full: {}", count(all.unscanned + all.uncertain, "image")))
-    })
 }

@@ -1,6 +1,7 @@
 //! Invariants of the policy, robots, accounts and logins.
 
 use super::{Check, Checked, count};
+use crate::state::levels;
 use crate::state::{
     access::secret_keys,
     accounts::{account_key, person_key},
@@ -8,7 +9,7 @@ use crate::state::{
     login_key,
     records::{decode, get, scan},
 };
-use flotilla_proto::{metadata::ACCOUNTS_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 use std::collections::BTreeSet;
 
 impl Check<'_> {
@@ -42,7 +43,7 @@ impl Check<'_> {
         for (entry, value) in scan(self.tables, Table::Person, &[], usize::MAX)? {
             let account = String::from_utf8_lossy(&entry[1..]);
             let person: wire::Person = decode(&entry, value)?;
-            let may_stay = !person.logins.is_empty() || cluster.feature_level >= ACCOUNTS_LEVEL;
+            let may_stay = !person.logins.is_empty() || levels::ACCOUNTS.applies(&cluster);
             self.expect(may_stay, || format!("the person {account} has no login"));
             for id in &person.logins {
                 let login: wire::Login = get(self.tables, &login_key(id))?.unwrap_or_default();

@@ -1,12 +1,13 @@
 //! The indexes that purges read.
 
 use super::{Check, Checked, Index, each, each_pair};
+use crate::state::levels;
 use crate::state::{
     keys::{Table, key},
     records::get,
     trash_index::{INDEXED, entries_of},
 };
-use flotilla_proto::{metadata::PURGE_PLANS_LEVEL, wire::metadata as wire};
+use flotilla_proto::wire::metadata as wire;
 
 impl Check<'_> {
     /// After an upgrade, these indexes may still lack the records from `unindexed_trash` on.
@@ -14,7 +15,7 @@ impl Check<'_> {
         let tables = self.tables;
         let cluster: wire::Cluster = get(tables, &key(Table::Cluster, &[]))?.unwrap_or_default();
         let [mut uses, mut condemned] = [Table::TrashUse, Table::CondemnedOf].map(Index::of);
-        for table in INDEXED.into_iter().filter(|_| cluster.feature_level >= PURGE_PLANS_LEVEL) {
+        for table in INDEXED.into_iter().filter(|_| levels::TRASH_INDEX.applies(&cluster)) {
             let index = if table == Table::Condemned { &mut condemned } else { &mut uses };
             each_pair(tables, table, &[], |fields, value| {
                 let record = key(table, &[fields]);

@@ -3,10 +3,8 @@ use super::super::locations::{LOCATED, location};
 use super::super::pushes::{repository_entry, tag_entry};
 use super::super::records::get;
 use super::{Check, Checked, Index, walk::each};
-use flotilla_proto::{
-    metadata::{LOCATIONS_LEVEL, WEB_LEVEL},
-    wire::metadata as wire,
-};
+use crate::state::levels;
+use flotilla_proto::wire::metadata as wire;
 
 impl Check<'_> {
     /// Checks the index by digest. After an upgrade, it may still lack the records from `unlocated` on.
@@ -14,7 +12,7 @@ impl Check<'_> {
         let tables = self.tables;
         let cluster: wire::Cluster = get(tables, &key(Table::Cluster, &[]))?.unwrap_or_default();
         let mut index = Index::of(Table::Location);
-        for table in LOCATED.into_iter().filter(|_| cluster.feature_level >= LOCATIONS_LEVEL) {
+        for table in LOCATED.into_iter().filter(|_| levels::DIGEST_INDEX.applies(&cluster)) {
             each(tables, table, &[], |fields, (): ()| {
                 let record = key(table, &[fields]);
                 let entry = location(&record);
@@ -34,7 +32,7 @@ impl Check<'_> {
             let may_lack = !cluster.unindexed.is_empty() && record >= cluster.unindexed;
             if may_lack && tables.get(&entry)?.is_none() { Ok(()) } else { self.wants(index, &[&entry[1..]]) }
         };
-        if cluster.feature_level >= WEB_LEVEL {
+        if levels::PUSH_INDEX.applies(&cluster) {
             each(tables, Table::Repository, &[], |name, repository| {
                 check(&mut repositories, key(Table::Repository, &[name]), repository_entry(&repository))
             })?;

@@ -3,6 +3,7 @@
 
 use super::{TrashIndex, each};
 use crate::state::foreign_layers::required_blobs;
+use crate::state::levels;
 use crate::state::{
     apply::{Machine, offline},
     keys::{Table, key, split_timed},
@@ -10,7 +11,7 @@ use crate::state::{
     tables::{Pair, TablesError, TablesMut},
 };
 use bytes::Bytes;
-use flotilla_proto::{metadata::PURGE_LEVEL, oci::Digest, wire::metadata as wire};
+use flotilla_proto::{oci::Digest, wire::metadata as wire};
 use std::collections::BTreeSet;
 
 /// The purges after the restored time.
@@ -43,7 +44,7 @@ pub fn repeat_purges(tables: &mut dyn TablesMut, purges: &LaterPurges) -> Result
             names.extend(machine.repeat_purges_in(&id, purges)?);
         }
         machine.discard_purged_objects(purges)?;
-        if machine.cluster.feature_level >= PURGE_LEVEL {
+        if levels::PURGE_RECORDS.applies(&machine.cluster) {
             purges.records.iter().try_for_each(|(record, value)| machine.tables.put(record, value))?;
         }
         Ok(names)

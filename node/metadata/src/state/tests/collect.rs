@@ -37,7 +37,7 @@ impl Scene {
     }
 
     fn with(delays: wire::GcDelays) -> Self {
-        let scene = Self { store: LocalStore::new(), sessions: 0 };
+        let scene = Self { store: LocalStore::default(), sessions: 0 };
         scene.run(Command::ConfigureGc(wire::ConfigureGc { delays: Some(delays) }));
         scene
     }

@@ -14,9 +14,10 @@ use super::invariants::violations;
 use super::keys::{Table, key};
 use super::records;
 use super::{MemoryTables, apply};
+use crate::state::levels;
 use crate::{Command, Outcome, View, query::Order};
 use bytes::Bytes;
-use flotilla_proto::metadata::{KEEPING_LEVEL, WEB_LEVEL, batch_of, operation};
+use flotilla_proto::metadata::{batch_of, operation};
 use flotilla_proto::oci::{Algorithm, Digest};
 use flotilla_proto::wire::metadata as wire;
 use model::{Machine, Model};
@@ -192,7 +193,7 @@ fn command() -> impl Strategy<Value = Command> {
             let secret = Bytes::from(vec![n + 1; 32]);
             Command::AddTokenKey(wire::AddTokenKey { key_id: id(n), secret, rotate_ms, keep_ms })
         }),
-        3 => (WEB_LEVEL..=KEEPING_LEVEL).prop_map(|level| Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })),
+        3 => (levels::PUSH_INDEX.0..=levels::USAGE_COUNTERS.0).prop_map(|level| Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })),
         1 => (0..9_u32, any::<bool>())
             .prop_map(|(count, first)| Command::SetVoters(wire::SetVoters { count, first })),
         2 => (prop::bool::weighted(0.9), prop::collection::btree_set("[ab]", 0..3)).prop_map(|(on, endpoints)| {
@@ -260,7 +261,8 @@ fn compare(tables: &MemoryTables, model: &Model) {
         let repository = view.repository(name).expect("read").expect("listed");
         let tags: Vec<_> = model.tags.iter().filter(|((r, _), _)| r == name.as_str()).collect();
         assert_eq!(view.tags(repository.id, None, 100).expect("tags").len(), tags.len());
-        let mut newest: Vec<_> = tags.iter().map(|(at, _)| *at).filter(|_| model.level >= WEB_LEVEL).collect();
+        let mut newest: Vec<_> =
+            tags.iter().map(|(at, _)| *at).filter(|_| model.level >= levels::PUSH_INDEX.0).collect();
         newest.sort_by_key(|at| std::cmp::Reverse(model.pushed[*at]));
         let listed = view.list_tags(Order::Pushed, repository.id, &[], 100, &|_| true).expect("tags");
         assert!(listed.iter().map(|tag| &tag.name).eq(newest.iter().map(|(_, tag)| tag)), "{listed:?} {newest:?}");
@@ -268,7 +270,7 @@ fn compare(tables: &MemoryTables, model: &Model) {
             let tagged = view.tag(repository.id, &tag.parse().expect("a tag")).expect("read").expect("a tag");
             assert_eq!((tagged.digest.to_bytes(), tagged.version), (digest.to_vec(), *version));
         }
-        if model.level >= KEEPING_LEVEL {
+        if model.level >= levels::USAGE_COUNTERS.0 {
             // A manifest that waits for its review after a delete may or may not count.
             let bytes = |counts: &dyn Fn(&(String, Bytes)) -> bool| {
                 let own = model.manifests.iter().filter(|(at, _)| at.0 == name.as_str() && counts(at));

@@ -4,12 +4,13 @@ mod everywhere;
 mod parts;
 
 use super::*;
+use crate::state::levels;
 use crate::{
     inspect::{ImageRefusal, PurgePlan, PurgeTarget},
     state::{LaterPurges, repeat_purges},
 };
 use flotilla_proto::{
-    metadata::{HOUR_MS, PURGE_LEVEL, PURGE_PLANS_LEVEL},
+    metadata::{HOUR_MS, PURGE_PLANS_LEVEL},
     oci::cosign,
 };
 use std::collections::BTreeSet;
@@ -187,7 +188,7 @@ impl Registry {
 
     /// The first step of a purge, as a node does it.
     fn remove_manifests(&mut self, plan: &PurgePlan) {
-        if self.view().cluster().unwrap().feature_level == PURGE_LEVEL {
+        if self.view().cluster().unwrap().feature_level == levels::PURGE_RECORDS.0 {
             let wire::PurgeManifests { repository, images, .. } = plan.image_commands[0].clone();
             self.run(Command::PurgeImage(wire::PurgeImage { repository, digest: images[0].clone(), guard: None }));
             return;
@@ -513,7 +514,7 @@ proptest! {
     /// Each command also checks the invariants, and each purge its plan.
     #[test]
     fn a_plan_predicts_the_freed_bytes_and_a_restore_repeats_the_purge(
-        level in PURGE_LEVEL..=PURGE_PLANS_LEVEL,
+        level in levels::PURGE_RECORDS.0..=PURGE_PLANS_LEVEL,
         before in prop::collection::vec(action(), 0..25),
         after in prop::collection::vec(action(), 0..15),
     ) {

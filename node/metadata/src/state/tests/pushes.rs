@@ -26,7 +26,7 @@ fn older_records_are_indexed_step_by_step_while_they_change() {
     for command in [push(1, 0..last), push(2, 0..1), push(3, 0..1), push(4, 0..1), push(2, 1..2)] {
         run(command);
     }
-    let upgraded = run(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: WEB_LEVEL }));
+    let upgraded = run(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: levels::PUSH_INDEX.0 }));
     assert!(!upgraded.has_push_order().unwrap());
     run(push(1, [5, last - 1].into_iter()));
     run(Command::DeleteTag(wire::DeleteTag {

@@ -29,7 +29,7 @@ fn healthy(store: &LocalStore) -> View {
 
 #[test]
 fn a_repeated_commit_gets_the_same_answer_and_its_bytes_go() {
-    let store = LocalStore::new();
+    let store = LocalStore::default();
     open(&store, 1);
     let first = commit(&store, 1, 1, 7);
     assert_eq!(first, Outcome::BlobCommitted(wire::BlobCommitted { digest: stored(7), size: 5 }));
@@ -42,7 +42,7 @@ fn a_repeated_commit_gets_the_same_answer_and_its_bytes_go() {
 
 #[test]
 fn a_suspect_blob_is_hidden_until_new_bytes_replace_it() {
-    let store = LocalStore::new();
+    let store = LocalStore::default();
     open(&store, 1);
     commit(&store, 1, 1, 7);
     let mut tables = MemoryTables::clone(&store.snapshot());
@@ -85,7 +85,7 @@ fn a_suspect_blob_is_hidden_until_new_bytes_replace_it() {
 
 #[test]
 fn time_moves_by_what_one_leader_measured_and_by_little_at_once() {
-    let store = LocalStore::new();
+    let store = LocalStore::default();
     let tick = |elapsed_ms, term| store.apply_as([0; 16], Command::Tick(wire::Tick { elapsed_ms, term })).map(drop);
     let mut tables = MemoryTables::new();
     let mut mono = |elapsed_ms, term| {
@@ -102,7 +102,7 @@ fn time_moves_by_what_one_leader_measured_and_by_little_at_once() {
 
 #[test]
 fn only_due_sessions_expire_and_their_bytes_go() {
-    let store = LocalStore::new();
+    let store = LocalStore::default();
     open(&store, 1);
     open(&store, 2);
     let chunk = wire::RecordChunk {
@@ -129,7 +129,7 @@ fn only_due_sessions_expire_and_their_bytes_go() {
 
 #[test]
 fn outcomes_are_remembered_for_ten_minutes_and_then_removed() {
-    let store = LocalStore::new();
+    let store = LocalStore::default();
     let allocate = || {
         let outcome = store.apply_as([7; 16], Command::AllocateNodeId(wire::AllocateNodeId::default()));
         match outcome.expect("applied") {
@@ -167,7 +167,7 @@ fn an_unknown_command_stops_the_node_before_anything_changes() {
 
 #[test]
 fn malformed_commands_change_nothing_but_drop_their_bytes() {
-    let store = LocalStore::new();
+    let store = LocalStore::default();
     open(&store, 1);
     let before = store.snapshot();
     let odd = wire::CommitBlob {

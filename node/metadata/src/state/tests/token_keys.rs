@@ -36,7 +36,7 @@ fn ids(store: &LocalStore) -> (Vec<u8>, Option<u8>) {
 
 #[test]
 fn of_two_proposers_one_adds_a_key() {
-    let store = LocalStore::new();
+    let store = LocalStore::default();
     assert_eq!(ids(&store), (vec![], None));
     assert_eq!((added(&store, add(1)), added(&store, add(2))), (1, 0));
     assert_eq!(ids(&store), (vec![1], Some(1)));
@@ -49,7 +49,7 @@ fn of_two_proposers_one_adds_a_key() {
 
 #[test]
 fn a_key_from_an_archive_is_not_used_and_a_restored_cluster_makes_a_new_one() {
-    let store = LocalStore::new();
+    let store = LocalStore::default();
     let (secret, rotate_ms, keep_ms) = (Bytes::from(vec![0; 32]), ROTATE_MS, KEEP_MS);
     let erased = wire::AddTokenKey { key_id: id(1), secret, rotate_ms, keep_ms };
     assert_eq!(added(&store, Command::AddTokenKey(erased)), 1, "as in the archived cluster");
@@ -61,7 +61,7 @@ fn a_key_from_an_archive_is_not_used_and_a_restored_cluster_makes_a_new_one() {
 
 #[test]
 fn a_replaced_key_goes_when_it_was_kept_long_enough() {
-    let store = LocalStore::new();
+    let store = LocalStore::default();
     for (n, expected) in [(1, vec![1]), (2, vec![1, 2]), (3, vec![1, 2, 3]), (4, vec![2, 3, 4]), (5, vec![3, 4, 5])] {
         assert_eq!(added(&store, add(n)), 1);
         assert_eq!(ids(&store), (expected, Some(n)));
@@ -74,7 +74,7 @@ fn a_replaced_key_goes_when_it_was_kept_long_enough() {
 
 #[test]
 fn rather_than_drop_a_key_too_early_none_is_added() {
-    let store = LocalStore::new();
+    let store = LocalStore::default();
     for n in 1..=8 {
         assert_eq!(added(&store, add_every(n, 0, KEEP_MS)), 1);
     }
@@ -88,7 +88,7 @@ fn rather_than_drop_a_key_too_early_none_is_added() {
 
 #[test]
 fn a_repeated_command_adds_nothing() {
-    let store = LocalStore::new();
+    let store = LocalStore::default();
     let done = |count| Outcome::Done(wire::Done { count });
     assert_eq!(store.apply_as([7; 16], add(1)).expect("applied"), done(1));
     assert_eq!(store.apply_as([7; 16], add(1)).expect("applied"), done(1), "the first answer");

@@ -51,14 +51,12 @@ async fn a_node_that_has_lost_its_users_stays_closed() {
 }
 
 #[tokio::test]
-async fn challenges_name_the_path_below_v2_only_when_all_nodes_have_it() {
-    for (level, named) in [(5, "/auth/token\""), (6, "/v2/token\"")] {
-        let stage = Stage::at_level(&["ann"], level).await;
-        stage.apply(PUBLIC).await;
-        assert!(stage.cluster.get("/v2/").await.field("www-authenticate").contains(named));
-        for path in ["/auth/token", "/v2/token", "/token"] {
-            stage.get(&basic("ann", "secret"), path).await.expect(200);
-        }
+async fn challenges_name_the_path_below_v2() {
+    let stage = Stage::new(&["ann"]).await;
+    stage.apply(PUBLIC).await;
+    assert!(stage.cluster.get("/v2/").await.field("www-authenticate").contains("/v2/token\""));
+    for path in ["/auth/token", "/v2/token", "/token"] {
+        stage.get(&basic("ann", "secret"), path).await.expect(200);
     }
 }
 

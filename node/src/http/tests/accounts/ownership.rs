@@ -18,8 +18,8 @@ fn transfer_to_bob(keep_team: bool) -> OwnershipChange {
 }
 
 impl Stage {
-    async fn with_member(level: u32, policy: &str) -> Self {
-        let stage = Self::at_level(&["ann", "bob", "cy", "root"], level).await;
+    async fn with_member(policy: &str) -> Self {
+        let stage = Self::new(&["ann", "bob", "cy", "root"]).await;
         stage.apply(policy).await;
         stage.document(MEMBER, Author::Operator).await.unwrap();
         stage
@@ -71,7 +71,7 @@ async fn a_document_is_suspended_if_no_owner_stays_and_resumes_if_one_returns() 
         (by_group("{lead-pay: [ann]}"), by_group("{lead-web: [ann]}"), true),
         ("rules: []".to_owned(), by_group("{lead-web: [ann]}"), false),
     ] {
-        let stage = Stage::with_member(FEATURE_LEVEL, &before).await;
+        let stage = Stage::with_member(&before).await;
         let plan = stage.replace_policy(&after).await;
         assert_eq!(plan.contains("namespace pay is suspended"), is_suspended, "{plan}");
 
@@ -85,20 +85,9 @@ async fn a_document_is_suspended_if_no_owner_stays_and_resumes_if_one_returns() 
 }
 
 #[tokio::test]
-async fn below_level_6_a_plan_only_warns_and_the_upgrade_suspends_nothing() {
-    let stage = Stage::with_member(5, &owned_by("ann")).await;
-    assert!(stage.replace_policy("rules: []").await.contains("pay to ann, but this stays in force"));
-    assert!(stage.change_pay(transfer_to_bob(false)).await.unwrap_err().to_string().contains("cluster upgrade"));
-
-    stage.cluster.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: 6 })).unwrap();
-    stage.apply("rules: []\nundo: 3d").await;
-    assert!(stage.is_in_pay("cy").await);
-}
-
-#[tokio::test]
 async fn a_transfer_ends_a_suspension_and_keeps_the_team_only_on_request() {
     for keep_team in [false, true] {
-        let stage = Stage::with_member(FEATURE_LEVEL, &owned_by("ann")).await;
+        let stage = Stage::with_member(&owned_by("ann")).await;
         stage.robot("deploy", &["pay/**:pull"]).await;
         let robot = stage
             .post(&basic("ann", "secret"), "robots", json!({"name": "ci", "allow": ["pay/**:push"]}))
@@ -155,7 +144,7 @@ async fn the_quota_of_an_admin_replaces_the_default_and_owners_can_only_lower_it
 
 #[tokio::test]
 async fn while_deletes_are_disabled_only_an_operator_changes_retention() {
-    let stage = Stage::with_member(FEATURE_LEVEL, &owned_by("ann")).await;
+    let stage = Stage::with_member(&owned_by("ann")).await;
     let ann = Author::Owner { caller: &Caller::User("ann".into()), may_delete: false };
     let retention = "retention: [{repositories: 'pay/**', tags: '*', last: 9}]";
     assert!(stage.document(retention, ann).await.unwrap_err().to_string().contains("deletes are disabled"));
@@ -168,7 +157,7 @@ async fn while_deletes_are_disabled_only_an_operator_changes_retention() {
 
 #[tokio::test]
 async fn a_stored_document_beyond_the_limits_keeps_its_meaning_but_cannot_grow() {
-    let stage = Stage::with_member(5, &owned_by("ann")).await;
+    let stage = Stage::with_member(&owned_by("ann")).await;
     let names = |count| Vec::from_iter((0..count).map(|n| format!("pay/{{u}}/{n}")));
     let rule = wire::PolicyRule {
         repositories: names(300),

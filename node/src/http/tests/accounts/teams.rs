@@ -25,14 +25,31 @@ fn credentials(answer: Answer) -> String {
 }
 
 impl Stage {
-    async fn with_teams(level: u32) -> Self {
-        let stage = Self::at_level(&["ann", "bob", "cy", "root"], level).await;
+    async fn with_teams() -> Self {
+        let stage = Self::new(&["ann", "bob", "cy", "root"]).await;
         stage.apply(TEAMS).await;
         stage
     }
 
     async fn create(&self, by: &str, name: &str, allow: &[&str]) -> Answer {
         self.post(&user(by), "robots", json!({"name": name, "allow": allow})).await
+    }
+
+    /// A robot as users created it below feature level 5. Returns its credentials.
+    async fn create_without_team(&self, by: &str, name: &str, allow: &str) -> String {
+        let secret = self.create(by, name, &[allow]).await.expect(200).json()["secret"].take();
+        let in_team = format!("pay/{name}");
+        let mut robot = self.cluster.metadata.view().unwrap().robot(&in_team).unwrap().unwrap();
+        robot.team = None;
+        let stored = robot.secret.as_mut().unwrap();
+        stored.receiver = None;
+
+        let delete = wire::SetRobot { name: in_team, expected: stored.hash.clone(), robot: None };
+        let create = wire::SetRobot { name: name.to_owned(), robot: Some(robot), ..Default::default() };
+        for command in [delete, create] {
+            self.cluster.metadata.apply(Command::SetRobot(command)).unwrap();
+        }
+        basic(&format!("robot:{name}"), secret.as_str().unwrap())
     }
 
     async fn rotate(&self, authorization: &str, name: &str) -> Answer {
@@ -97,7 +114,7 @@ impl Stage {
 
 #[tokio::test]
 async fn each_team_has_its_own_names_and_none_that_the_policy_uses() {
-    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    let stage = Stage::with_teams().await;
     stage.robot("mirror", &["pay/**:pull"]).await;
     stage.apply(&format!("{TEAMS}ignorepulls: ['robot:ci', 'robot:pay/scan', 'robot:mirror']")).await;
     for (by, team) in [("ann", "pay"), ("bob", "web")] {
@@ -127,7 +144,7 @@ async fn each_team_has_its_own_names_and_none_that_the_policy_uses() {
 
 #[tokio::test]
 async fn a_robot_has_no_more_than_its_team_has_now() {
-    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    let stage = Stage::with_teams().await;
     // ann pulls from `web` in person.
     stage.create("ann", "ci", &["pay/**:push", "web/**:pull"]).await.expect(403);
     stage.create("ann", "ci", &["shared/**:pull", "pay/**:push"]).await.expect(200);
@@ -153,7 +170,7 @@ async fn a_robot_has_no_more_than_its_team_has_now() {
 
 #[tokio::test]
 async fn an_edit_keeps_the_secret_and_gives_no_more_than_the_editor_and_the_team_have() {
-    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    let stage = Stage::with_teams().await;
     stage.robot("mirror", &["pay/**:pull"]).await;
     let robot = credentials(stage.create("ann", "ci", &["pay/**:pull"]).await);
     let ann = stage.manager("ann").await;
@@ -188,7 +205,7 @@ async fn an_edit_keeps_the_secret_and_gives_no_more_than_the_editor_and_the_team
 
 #[tokio::test]
 async fn a_robot_does_not_give_its_creator_or_editor_the_tags_of_a_colleague() {
-    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    let stage = Stage::with_teams().await;
     let policy = r#"
 rules:
   - {repositories: ["pay/**"], users: [ann, bob], rights: [manage]}
@@ -204,17 +221,8 @@ rules:
 
 #[tokio::test]
 async fn a_robot_from_before_the_upgrade_keeps_its_name_and_its_rights() {
-    let stage = Stage::with_teams(4).await;
-    let robot = credentials(stage.create("ann", "ci", &["pay/**:push"]).await);
-    for text in [
-        "rules: []\nrobots: {maxlife: 1d}",
-        "rules: []\ngroups: {a: ['@b']}",
-        "rules: [{repositories: a, users: 'ci:a/**', rights: pull}]",
-    ] {
-        let plan = stage.cluster.access.steward().unwrap().plan(text).await.unwrap();
-        assert!(plan.mistakes[0].problem.contains("needs feature level 5"), "{text}");
-    }
-    stage.cluster.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: FEATURE_LEVEL })).unwrap();
+    let stage = Stage::with_teams().await;
+    let robot = stage.create_without_team("ann", "ci", "pay/**:push").await;
     assert_eq!(stage.change_policy(TEAMS).await, "");
     assert!(stage.change_policy("rules: []").await.contains("robot:ci has no team, and keeps pay/**:push"));
     assert_eq!(stage.caller(&robot).await.name(), Some("robot:ci"));
@@ -224,7 +232,7 @@ async fn a_robot_from_before_the_upgrade_keeps_its_name_and_its_rights() {
 
 #[tokio::test]
 async fn secrets_have_a_limited_life_and_their_end_is_announced() {
-    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    let stage = Stage::with_teams().await;
     stage.robot("spare", &["pay/**:pull"]).await;
     stage.create("ann", "unused", &["pay/**:pull"]).await.expect(200);
     let plan = stage.change_policy(&format!("{TEAMS}robots: {{maxlife: 4d}}")).await;
@@ -259,7 +267,7 @@ async fn secrets_have_a_limited_life_and_their_end_is_announced() {
 
 #[tokio::test]
 async fn a_blocked_user_of_the_password_file_is_out_and_their_secrets_are_known() {
-    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    let stage = Stage::with_teams().await;
     let steward = stage.cluster.access.steward().unwrap();
     let of_operator = basic("deploy", &stage.robot("deploy", &["pay/api:pull"]).await);
     stage.apply(&format!("{TEAMS}admins: [ann]")).await;
@@ -306,9 +314,8 @@ async fn a_blocked_user_of_the_password_file_is_out_and_their_secrets_are_known(
 
 #[tokio::test]
 async fn the_secrets_of_a_removed_user_and_a_robot_without_rights_are_problems() {
-    let mut stage = Stage::with_teams(4).await;
-    stage.create("ann", "old", &["pay/**:pull"]).await.expect(200);
-    stage.cluster.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: FEATURE_LEVEL })).unwrap();
+    let mut stage = Stage::with_teams().await;
+    stage.create_without_team("ann", "old", "pay/**:pull").await;
     let robot = credentials(stage.create("ann", "ci", &["pay/**:push", "base/**:pull"]).await);
     stage.pull(&robot, "pay/api").await.expect(404);
     stage.apply(&TEAMS.replace("@team-{team}", "@taem-{team}")).await;
@@ -333,7 +340,7 @@ async fn the_secrets_of_a_removed_user_and_a_robot_without_rights_are_problems()
 
 #[tokio::test]
 async fn the_problems_of_one_team_hide_neither_a_leaver_nor_another_team() {
-    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    let stage = Stage::with_teams().await;
     for (creator, name, team) in [("ann", "a", "pay"), ("ann", "b", "pay"), ("bob", "c", "web")] {
         let robot = credentials(stage.create(creator, name, &[&format!("{team}/**:push")]).await);
         stage.reach(&robot).await;
@@ -349,7 +356,7 @@ async fn the_problems_of_one_team_hide_neither_a_leaver_nor_another_team() {
 
 #[tokio::test(start_paused = true)]
 async fn the_robots_of_a_user_share_her_rate_unless_they_have_their_own() {
-    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    let stage = Stage::with_teams().await;
     let mut robots = Vec::new();
     for (by, name) in [("ann", "one"), ("ann", "two"), ("ann", "free"), ("cy", "three"), ("cy", "four")] {
         robots.push(credentials(stage.create(by, name, &["pay/**:pull"]).await));
@@ -365,7 +372,7 @@ async fn the_robots_of_a_user_share_her_rate_unless_they_have_their_own() {
 
 #[tokio::test]
 async fn a_rule_for_everybody_shows_an_owner_no_strangers() {
-    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    let stage = Stage::with_teams().await;
     stage.create("bob", "layoffs", &["web/**:push"]).await.expect(200);
     stage
         .apply(&format!("{TEAMS}  - {{repositories: pay/api, users: ['@{{g}}', $authenticated], rights: pull}}"))

@@ -5,7 +5,6 @@ use super::*;
 use crate::auth::Signer;
 use crate::http::tests::access::{access, authorization, seed};
 use crate::http::tests::web::{OURS, sign_in};
-use flotilla_proto::metadata::WEB_LEVEL;
 
 /// Hidden repositories. They are sorted before, between and after the visible ones, and one name is a prefix of others.
 const HIDDEN: [&str; 4] = ["secret/bob", "public", "team/a/b", "zoo"];
@@ -151,7 +150,6 @@ proptest! {
             let both = [Cluster::accessed(1, access(signer)).await, Cluster::accessed(1, access(signer)).await];
             let mut cookies = Vec::new();
             for cluster in &both {
-                cluster.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: WEB_LEVEL })).unwrap();
                 seed(cluster, "team/app");
                 seed(cluster, "public/app");
                 share_layer(cluster);

@@ -1,6 +1,7 @@
 //! Results that follow their digest, whole reports, searches and events.
 
 use super::*;
+use crate::trust::findings;
 use flotilla_proto::wire::metadata::EventKind;
 
 /// A hundred high findings, and then a low one in another package.
@@ -13,6 +14,30 @@ impl Site {
     /// Pushes the same image to any repository.
     async fn copy(&self, name: &str) -> Digest {
         self.stage.cluster.push_image(name, "v1", b"same").await.0
+    }
+
+    /// Stores a result as the releases below feature level 5 did.
+    fn store_without_report(&self, name: &str, digest: Digest, found: Value) {
+        let view = self.stage.cluster.metadata.view().unwrap();
+        let id = view.repository(&name.parse().unwrap()).unwrap().unwrap().id;
+        let now = view.cluster().unwrap();
+        let found = serde_json::from_value(found).unwrap();
+        let summary = findings::summarize(found, view.findings(id, &digest).unwrap().as_ref(), &now);
+        let scan = wire::Scan {
+            version: view.scan(id, &digest).unwrap().unwrap_or_default().version + 1,
+            at_wall: now.wall,
+            database_wall: flotilla_proto::time::parse(DATABASE).unwrap(),
+            counts: findings::counts(&summary),
+            ..Default::default()
+        };
+        let record = wire::RecordScan {
+            repository_id: id.as_bytes().to_vec().into(),
+            digest: digest.to_bytes().into(),
+            scan: Some(scan),
+            findings: Some(summary),
+            ..Default::default()
+        };
+        self.stage.cluster.metadata.apply(Command::RecordScan(record)).unwrap();
     }
 
     pub(super) async fn found(&self, path: &str) -> Vec<String> {
@@ -198,14 +223,12 @@ async fn a_report_stays_text_on_the_page_and_in_the_csv() {
 async fn a_result_of_level_4_keeps_its_times_until_the_next_scan_completes_it() {
     let site = Site::at_level("trust: [{repositories: '**', severity: high, newfindings: 2h}]", 4).await;
     let digest = site.push("prod/a", "v1").await;
-    site.report("prod/a", digest, json!([])).await;
+    site.store_without_report("prod/a", digest, json!([]));
     site.pass(HOUR);
-    site.report("prod/a", digest, many()).await;
-    assert_eq!((0xc3..=0xc7).map(|table| site.keys(table)).sum::<usize>(), 0);
-    let plan = site.plan(&format!("blocked: [{{digest: '{digest}', reason: x}}]")).await;
-    assert!(plan.mistakes[0].problem.contains("feature level 5"));
+    site.store_without_report("prod/a", digest, many());
 
-    site.stage.cluster.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: 5 })).unwrap();
+    let level = flotilla_proto::metadata::MINIMUM_LEVEL;
+    site.stage.cluster.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).unwrap();
     assert_eq!(site.api("findings/zlib").await["uncertain"], 1);
     assert!(site.post("scans", json!({"database": DATABASE, "cursor": ""})).await.json()["image"].is_string());
     assert_eq!(site.api(&format!("reports/prod/a@{digest}")).await["unlisted"], 1);

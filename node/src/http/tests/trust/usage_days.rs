@@ -50,13 +50,11 @@ async fn each_day_has_its_pushes_pulls_and_bytes_for_ninety_days() {
 }
 
 #[tokio::test]
-async fn twenty_policies_are_kept_and_nothing_below_level_6() {
-    for (level, policies, days) in [(5, 0, 0), (6, 20, 2)] {
-        let site = Site::at_level("", level).await;
-        for number in 1..25 {
-            site.apply(&format!("undo: {number}d")).await;
-        }
-        site.push("prod/app", "v1").await;
-        assert_eq!([site.keys(0xd6), site.keys(0xd5)], [policies, days]);
+async fn twenty_policies_are_kept() {
+    let site = Site::at_level("", FEATURE_LEVEL).await;
+    for number in 1..25 {
+        site.apply(&format!("undo: {number}d")).await;
     }
+    site.push("prod/app", "v1").await;
+    assert_eq!([site.keys(0xd6), site.keys(0xd5)], [20, 2]);
 }

@@ -8,8 +8,6 @@
 //!
 //! In a versioned bucket, a listing has to pass a marker for each deleted object. So the pulses move to the folder of a new
 //! announcement every 15 minutes, and nobody lists the old folders again.
-//!
-//! Older versions only know `leader/<name>` in the primary. So below `HEARTBEAT_LEVEL`, each heartbeat is an announcement there.
 
 mod reader;
 #[cfg(test)]
@@ -32,11 +30,6 @@ impl Folders {
         format!("{}heartbeat/index/", self.0.prefix())
     }
 
-    fn legacy_announcements(&self) -> String {
-        format!("{}leader/", self.0.prefix())
-    }
-
-    /// `None` for a legacy announcement.
     fn pulses_of(&self, announcement: &str) -> Option<String> {
         let name = announcement.strip_prefix(&self.announcements())?;
         Some(format!("{}heartbeat/{name}/", self.0.prefix()))

@@ -48,11 +48,10 @@ impl HeartbeatReader {
         }
     }
 
-    /// Updates the fields. `may_be_legacy` is false if the cluster is known to have reached the level for pulses.
-    pub(crate) async fn read(&mut self, store: &dyn BlobStore, may_be_legacy: bool) -> anyhow::Result<()> {
+    /// Updates the fields.
+    pub(crate) async fn read(&mut self, store: &dyn BlobStore) -> anyhow::Result<()> {
         // The announcements seldom change, so one round trip is usually enough. That matters on a slow store.
-        let both =
-            try_join(self.list_announcements(store, may_be_legacy), self.list_pulses(store, &self.announcements));
+        let both = try_join(list(store, self.folders.announcements()), self.list_pulses(store, &self.announcements));
         let (announcements, mut pulses) = timeout(READ_WAIT, both).await??;
         if announcements != self.announcements {
             let both = try_join(read_content(store, announcements.first()), self.list_pulses(store, &announcements));
@@ -70,16 +69,6 @@ impl HeartbeatReader {
         self.has_seen_heartbeat |= has_new_key;
         self.keys = Some(keys);
         Ok(())
-    }
-
-    async fn list_announcements(&self, store: &dyn BlobStore, may_be_legacy: bool) -> anyhow::Result<Vec<Listed>> {
-        let current = list(store, self.folders.announcements());
-        if !may_be_legacy {
-            return current.await;
-        }
-
-        let (current, legacy) = try_join(current, list(store, self.folders.legacy_announcements())).await?;
-        Ok(if current.is_empty() { legacy } else { current })
     }
 
     async fn list_pulses(&self, store: &dyn BlobStore, announcements: &[Listed]) -> anyhow::Result<Vec<Listed>> {

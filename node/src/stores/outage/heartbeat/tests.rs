@@ -18,7 +18,6 @@ struct World {
     store: Memory,
     writer: HeartbeatWriter,
     reader: HeartbeatReader,
-    is_legacy: bool,
     is_member_missing: bool,
     may_delete: bool,
     failures: usize,
@@ -32,9 +31,9 @@ impl World {
     async fn new() -> Self {
         let store = Memory::new();
         let mut reader = HeartbeatReader::new(place());
-        reader.read(&store, true).await.unwrap();
+        reader.read(&store).await.unwrap();
         let writer = HeartbeatWriter::new(place(), 5, 100);
-        Self { store, writer, reader, is_legacy: false, is_member_missing: true, may_delete: true, failures: 0 }
+        Self { store, writer, reader, is_member_missing: true, may_delete: true, failures: 0 }
     }
 
     /// Lets the time between two heartbeats pass. Returns true if the node has seen one.
@@ -42,7 +41,7 @@ impl World {
         let beacon = Beacon { has_policy: Some(true), ..Beacon::default() };
         self.writer.begin_if_due(Duty {
             store: Arc::new(self.store.clone()),
-            subject: Subject { beacon, is_legacy: self.is_legacy, ..Subject::default() },
+            subject: Subject { beacon, ..Subject::default() },
             is_member_missing: self.is_member_missing,
             may_delete: self.may_delete,
         });
@@ -51,7 +50,7 @@ impl World {
         }
 
         let before = self.reader.quiet_since;
-        self.reader.read(&self.store, true).await.unwrap();
+        self.reader.read(&self.store).await.unwrap();
         self.reader.quiet_since > before
     }
 }
@@ -85,16 +84,6 @@ async fn a_healthy_cluster_announces_once_and_again_when_it_later_misses_a_membe
     assert!(!world.beats().await, "a clean-up by age is no heartbeat");
 
     world.is_member_missing = true;
-    assert!(world.beats().await && world.beats().await);
-}
-
-#[tokio::test(start_paused = true)]
-async fn heartbeats_keep_the_names_of_older_versions_until_the_upgrade() {
-    let mut world = World { is_legacy: true, ..World::new().await };
-    assert!(world.beats().await && world.beats().await);
-    assert_eq!(world.store.keys(), [Key::archived("backup/c/i/leader/fffffffffffffffa-ffffffffff9bfffd").unwrap()]);
-
-    world.is_legacy = false;
     assert!(world.beats().await && world.beats().await);
 }
 

@@ -15,7 +15,7 @@ use crate::{
 };
 use anyhow::ensure;
 use bytes::Bytes;
-use flotilla_proto::{metadata::HEARTBEAT_LEVEL, wire::cluster::Beacon};
+use flotilla_proto::wire::cluster::Beacon;
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use prost::Message as _;
 use std::{sync::Arc, time::Duration};
@@ -33,7 +33,6 @@ const CLEAN_UPS_MAX: usize = 2;
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Subject {
     pub(super) beacon: Beacon,
-    pub(super) is_legacy: bool,
     /// A store with a new role may have been emptied.
     pub(super) role: Role,
 }
@@ -74,25 +73,24 @@ impl Outage {
     fn duty(&self, id: StoreId) -> Option<Duty> {
         let report = self.monitors.report(id);
         let is_primary = id == self.stores.primary_id();
-        let is_legacy = self.raft.cluster_state().feature_level < HEARTBEAT_LEVEL;
-        if !self.has_leader() || report.found() != Some(Found::Ours) || is_legacy && !is_primary {
+        if !self.has_leader() || report.found() != Some(Found::Ours) {
             return None;
         }
 
         let members = self.raft.members()?;
-        let (membership, has_old_voter) = self.raft.committed_members()?;
+        let membership = self.raft.committed_members()?;
         let was_always_alone = members.others().next().is_none() && membership.log_id.is_none_or(|id| id.index == 0);
         if was_always_alone {
             return None;
         }
 
         let has_policy = has_policy(&self.raft.view().ok()?).ok()?;
-        let beacon = Beacon { membership: Some(membership), has_old_voter, has_policy };
+        let beacon = Beacon { membership: Some(membership), has_policy };
         let is_member_missing =
             members.others().any(|id| members.answers.get(&id).is_none_or(|(_, answer)| !answer.serves));
         Some(Duty {
             store: self.stores.get(id).clone(),
-            subject: Subject { beacon, is_legacy, role: report.marker?.role },
+            subject: Subject { beacon, role: report.marker?.role },
             is_member_missing,
             may_delete: is_primary || self.deletes_in_secondary,
         })
@@ -162,7 +160,7 @@ impl HeartbeatWriter {
         let pulses =
             self.announcement.as_ref().and_then(|announcement| self.folders.pulses_of(announcement.key.as_str()));
         let is_pulse = pulses.is_some();
-        let folder = pulses.unwrap_or_else(|| self.announcements_of(&duty.subject));
+        let folder = pulses.unwrap_or_else(|| self.folders.announcements());
         let key = format!("{folder}{:016x}-{:016x}", u64::MAX - self.term, u64::MAX - self.count);
         let content = if is_pulse { Bytes::from_static(b"\n") } else { duty.subject.beacon.encode_to_vec().into() };
 
@@ -208,22 +206,18 @@ impl HeartbeatWriter {
                 self.announcement = Some(Announcement { key: key.clone(), written_at: Instant::now() });
                 self.last_pulse = None;
             }
-            delete_older(duty.store, self.folders.clone(), self.announcements_of(&duty.subject), key).boxed()
+            delete_older(duty.store, self.folders.clone(), key).boxed()
         };
 
         if duty.may_delete && self.clean_ups.len() < CLEAN_UPS_MAX {
             self.clean_ups.push(clean_up);
         }
     }
-
-    fn announcements_of(&self, subject: &Subject) -> String {
-        if subject.is_legacy { self.folders.legacy_announcements() } else { self.folders.announcements() }
-    }
 }
 
-/// Deletes the announcements under `prefix` that are older than `newest`, with their pulses.
-async fn delete_older(store: Arc<dyn BlobStore>, folders: Folders, prefix: String, newest: Key) -> anyhow::Result<()> {
-    let older = list_keys(&*store, &prefix, Some(newest.as_str())).await?;
+/// Deletes the announcements that are older than `newest`, with their pulses.
+async fn delete_older(store: Arc<dyn BlobStore>, folders: Folders, newest: Key) -> anyhow::Result<()> {
+    let older = list_keys(&*store, &folders.announcements(), Some(newest.as_str())).await?;
     for announcement in &older {
         if let Some(pulses) = folders.pulses_of(announcement.as_str()) {
             delete(&*store, list_keys(&*store, &pulses, None).await?).await?;

@@ -36,8 +36,8 @@ enum Flaw {
     None,
     /// The leader cannot write to this store. The node always reaches the other one: without that, the rules promise nothing.
     LeaderLacks(usize),
-    /// The feature level is too low for heartbeats in the secondary.
-    OldLevel,
+    /// The cluster has not recorded the secondary, which so gets no heartbeats.
+    UnrecordedSecondary,
     GapInSecondary,
     /// The node has started without comparing its disk with the primary.
     Unchecked,
@@ -55,7 +55,7 @@ enum Act {
 enum Mutant {
     NeedsPrimary,
     OneQuietStoreIsEnough(usize),
-    TrustsSecondaryAtAnyLevel,
+    TrustsUnrecordedSecondary,
     IgnoresGapInSecondary,
     GapInSecondaryAlwaysCounts,
     AlwaysWaitsForDiskCheck,
@@ -86,7 +86,7 @@ impl World {
         }
 
         for (number, store) in self.stores.iter_mut().enumerate() {
-            let gets_heartbeats = number == PRIMARY || self.flaw != Flaw::OldLevel;
+            let gets_heartbeats = number == PRIMARY || self.flaw != Flaw::UnrecordedSecondary;
             store.has_new_heartbeat |= is_heartbeat_due && gets_heartbeats && self.flaw != Flaw::LeaderLacks(number);
             store.pass_second(Reading {
                 gets_heartbeats,
@@ -125,7 +125,7 @@ impl Rules {
             (Some(Mutant::OneQuietStoreIsEnough(store)), readings) if world.reaches(store) => {
                 readings[1 - store] = None
             }
-            (Some(Mutant::TrustsSecondaryAtAnyLevel), [_, Some(secondary)]) => secondary.gets_heartbeats = true,
+            (Some(Mutant::TrustsUnrecordedSecondary), [_, Some(secondary)]) => secondary.gets_heartbeats = true,
             (Some(Mutant::IgnoresGapInSecondary), [_, Some(secondary)]) => secondary.is_ahead = false,
             (Some(Mutant::GapInSecondaryAlwaysCounts), [Some(primary), Some(secondary)]) => {
                 primary.is_ahead = secondary.is_ahead
@@ -156,9 +156,16 @@ impl Model for Rules {
     type Action = Act;
 
     fn init_states(&self) -> Vec<World> {
-        use Flaw::{GapInSecondary, LeaderLacks, OldLevel, Removed, Unchecked};
-        let flaws =
-            [Flaw::None, LeaderLacks(PRIMARY), LeaderLacks(SECONDARY), OldLevel, GapInSecondary, Unchecked, Removed];
+        use Flaw::{GapInSecondary, LeaderLacks, Removed, Unchecked, UnrecordedSecondary};
+        let flaws = [
+            Flaw::None,
+            LeaderLacks(PRIMARY),
+            LeaderLacks(SECONDARY),
+            UnrecordedSecondary,
+            GapInSecondary,
+            Unchecked,
+            Removed,
+        ];
         let world = |flaw, flags: u8| World {
             flaw,
             led_for: (flags & 1 != 0).then_some(BOUND),
@@ -216,7 +223,7 @@ impl Model for Rules {
             Property::always(SERVES, |rules: &Self, world: &World| {
                 let has_enough = match world.flaw {
                     Flaw::None | Flaw::LeaderLacks(_) => world.reaches(PRIMARY) || world.reaches(SECONDARY),
-                    Flaw::OldLevel | Flaw::GapInSecondary => world.reaches(PRIMARY),
+                    Flaw::UnrecordedSecondary | Flaw::GapInSecondary => world.reaches(PRIMARY),
                     Flaw::Unchecked => world.reaches(SECONDARY) && !world.reaches(PRIMARY),
                     Flaw::Removed => false,
                 };
@@ -239,7 +246,7 @@ fn each_rule_for_two_stores_is_needed() {
         (Mutant::NeedsPrimary, SERVES),
         (Mutant::OneQuietStoreIsEnough(PRIMARY), CURRENT),
         (Mutant::OneQuietStoreIsEnough(SECONDARY), CURRENT),
-        (Mutant::TrustsSecondaryAtAnyLevel, CURRENT),
+        (Mutant::TrustsUnrecordedSecondary, CURRENT),
         (Mutant::IgnoresGapInSecondary, ARCHIVE),
         (Mutant::GapInSecondaryAlwaysCounts, SERVES),
         (Mutant::AlwaysWaitsForDiskCheck, SERVES),

@@ -1,6 +1,7 @@
 //! Random registries, documents and histories, compared with a naive evaluation. `FLOTILLA_POLICIES` sets their number.
 
 use super::*;
+use flotilla_proto::metadata::{FEATURE_LEVEL, MINIMUM_LEVEL};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use regex_lite::Regex;
 use std::{collections::BTreeMap, sync::LazyLock};
@@ -145,8 +146,11 @@ impl Naive {
 
 /// Returns the number of removed tags.
 async fn case(seed: u64) -> usize {
-    let (mut world, mut naive, random) =
-        (World::at_level(4 + u32::from(seed.is_multiple_of(2))), Naive::default(), &mut StdRng::seed_from_u64(seed));
+    let (mut world, mut naive, random) = (
+        World::at_level(MINIMUM_LEVEL + u32::from(seed.is_multiple_of(2))),
+        Naive::default(),
+        &mut StdRng::seed_from_u64(seed),
+    );
     for _ in 0..random.random_range(3..18) {
         naive.step(&world, random).await;
         naive.wait(&world, *[0, 0, HOUR, 7 * HOUR, DAY, 3 * DAY].choose(random).unwrap());
@@ -163,7 +167,7 @@ async fn case(seed: u64) -> usize {
     naive.applied = Some(naive.now);
     if seed % 4 == 1 {
         // An upgrade changes nothing about the tags that go.
-        world.raise(5);
+        world.raise(FEATURE_LEVEL);
     }
     for _ in 0..*[0, 0, 1, 3].choose(random).unwrap() {
         naive.step(&world, random).await;

@@ -193,9 +193,7 @@ async fn a_cached_image_that_runs_is_not_evicted() {
 #[tokio::test(start_paused = true)]
 async fn a_rule_removes_untagged_images_as_a_run() {
     let policy = "retention: [{repositories: app, untagged: 3d}]";
-    let mut world = World::at_level(4);
-    assert!(world.try_apply(policy, None).await.unwrap_err().to_string().contains("cluster upgrade"));
-    world.raise(5);
+    let mut world = World::new();
     world.apply(policy).await;
     world.pass(DAY).await;
     world.push_signed_index("app", 10, &[]);
@@ -501,13 +499,9 @@ async fn a_pull_that_was_too_soon_to_be_recorded_does_not_lose_its_place() {
 }
 
 #[tokio::test]
-async fn counts_of_images_need_level_6_and_a_key_for_new_images() {
-    for (level, keys, problem) in
-        [(5, "lastimages: 1", "feature level 6"), (6, "lastpulled: 1", "before its first pull")]
-    {
-        let rules = format!("retention: [{{repositories: app, tags: '*', {keys}}}]");
-        assert!(World::at_level(level).try_apply(&rules, None).await.unwrap_err().to_string().contains(problem));
-    }
+async fn counts_of_pulled_images_need_a_key_for_new_images() {
+    let refusal = World::new().try_apply("retention: [{repositories: app, tags: '*', lastpulled: 1}]", None).await;
+    assert!(refusal.unwrap_err().to_string().contains("before its first pull"));
 }
 
 #[tokio::test(start_paused = true)]

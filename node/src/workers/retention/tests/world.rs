@@ -95,14 +95,12 @@ impl World {
     }
 
     pub fn at_level(level: u32) -> Self {
-        let (store, reads) = (Arc::new(LocalStore::new()), Arc::<AtomicU64>::default());
+        let (store, reads) = (Arc::new(LocalStore::at_level(level)), Arc::<AtomicU64>::default());
         let counting = Arc::new(Counting(store.clone(), reads.clone()));
         let registry = Registry::new(counting, Arc::new(Memory::new()), Lifecycle::new(), Settings::default());
         let (desk, worker) = (Desk::new(registry.clone()), Retention::new(registry.clone()));
         let access = Access::open().with_state(store.clone(), None);
-        let world = Self { store, registry, desk, access, worker, reads, ids: AtomicU64::new(1) };
-        world.raise(level);
-        world
+        Self { store, registry, desk, access, worker, reads, ids: AtomicU64::new(1) }
     }
 
     pub fn raise(&self, level: u32) {

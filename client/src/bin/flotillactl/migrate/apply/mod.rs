@@ -22,13 +22,7 @@ use flotilla_client::{
     admin,
     progress::{Done, Progress},
 };
-use flotilla_proto::{
-    admin::{
-        access::{ApplyPolicy, PlanPolicy},
-        ask::GetStatus,
-    },
-    metadata::EXACT_MIRRORS_LEVEL,
-};
+use flotilla_proto::admin::access::{ApplyPolicy, PlanPolicy};
 use namespace::NamespacePlan;
 use std::{
     collections::BTreeSet,
@@ -67,11 +61,6 @@ pub(super) async fn run(node: &Node, folder: &Folder, arguments: &Arguments) -> 
     );
 
     let registry = node.open()?;
-    let level = registry.ask(GetStatus::default()).await?.feature_level;
-    ensure!(
-        level >= EXACT_MIRRORS_LEVEL,
-        "this needs feature level {EXACT_MIRRORS_LEVEL}: upgrade all nodes, then run flotillactl cluster upgrade"
-    );
 
     // A problem with one project or robot must not hold up the other teams.
     let mut refusals = Refusals::default();

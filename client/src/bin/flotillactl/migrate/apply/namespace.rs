@@ -16,9 +16,7 @@ use flotilla_client::{
 use flotilla_proto::{
     admin::{
         access::Plan,
-        namespaces::{
-            AddHarborWebhook, AddWebhook, ApplyNamespace, GetNamespace, ListWebhooks, PlanNamespace, Settings,
-        },
+        namespaces::{AddWebhook, ApplyNamespace, GetNamespace, ListWebhooks, PlanNamespace, Settings},
         ownership::{SetNamespaceQuota, TransferNamespace},
         repositories::{GetDescription, SetDescription},
     },
@@ -144,12 +142,10 @@ impl NamespacePlan {
                 described => described?,
             }
         }
-        for Webhook { name, url, authorization, chat, harbor_format, events } in self.extras.webhooks.iter().cloned() {
-            let webhook = AddWebhook { namespace: namespace(), name, url, authorization, chat, events };
-            match harbor_format {
-                Some(format) => registry.ask(AddHarborWebhook::new(webhook, format)).await?,
-                None => registry.ask(webhook).await?,
-            }
+        for Webhook { name, url, authorization, chat, harbor_format: format, events } in
+            self.extras.webhooks.iter().cloned()
+        {
+            registry.ask(AddWebhook { namespace: namespace(), name, url, authorization, chat, format, events }).await?;
         }
         Ok(())
     }

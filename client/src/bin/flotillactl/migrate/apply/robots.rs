@@ -6,11 +6,11 @@ use crate::{
     output::{self, count},
 };
 use flotilla_client::admin;
-use flotilla_proto::admin::access::{DeleteRobot, ImportHarborRobot, ImportRobot, ListRobots};
+use flotilla_proto::admin::access::{DeleteRobot, ImportRobot, ListRobots};
 use std::collections::HashMap;
 
 pub(super) enum Step {
-    Import(ImportHarborRobot),
+    Import(ImportRobot),
     Delete(DeleteRobot),
 }
 
@@ -52,12 +52,8 @@ pub(super) async fn plan(
             Some(before) if *before == allow => None,
             Some(before) => Some(format!("~ {name}  {}, in place of {}", allow.join(" "), before.join(" "))),
         };
-        let mut request = ImportHarborRobot::from(ImportRobot { name: name.clone(), allow, expires, hash, salt });
-        request.namespace = namespace;
-
-        let mut check = request.clone();
-        check.dry_run = true;
-        match registry.ask(check).await {
+        let request = ImportRobot { name: name.clone(), allow, expires, hash, salt, namespace, dry_run: false };
+        match registry.ask(ImportRobot { dry_run: true, ..request.clone() }).await {
             Ok(true) => {
                 output::lines("", change.as_slice())?;
                 steps.push(Step::Import(request));
@@ -76,7 +72,7 @@ pub(super) async fn plan(
 impl Step {
     pub(super) fn name(&self) -> &str {
         match self {
-            Self::Import(request) => &request.robot.name,
+            Self::Import(request) => &request.name,
             Self::Delete(request) => &request.name,
         }
     }

@@ -1,7 +1,7 @@
 //! Signatures that cosign attaches by a tag.
 
 use super::*;
-use flotilla_proto::metadata::{REMOVAL_LEVEL, SIGNATURES_LEVEL};
+use crate::state::levels;
 
 fn tag_of(image: u8, ending: &str) -> String {
     format!("sha256-{}.{ending}", digest(image).hex())
@@ -26,7 +26,7 @@ fn signed(level: u32) -> Scene {
 
 #[test]
 fn signatures_go_and_come_back_with_their_image() {
-    let scene = signed(SIGNATURES_LEVEL);
+    let scene = signed(levels::COSIGN_TAGS_FOLLOW_IMAGE.0);
     let all = tags(&scene);
     scene.delete(1);
     assert_eq!(tags(&scene), [""; 0]);
@@ -47,7 +47,7 @@ fn signatures_go_and_come_back_with_their_image() {
 
 #[test]
 fn a_pause_keeps_the_signatures_of_an_image_that_had_not_expired() {
-    let scene = signed(REMOVAL_LEVEL);
+    let scene = signed(levels::ALL_REMOVALS_USE_TRASH.0);
     let all = tags(&scene);
     scene.delete(1);
     scene.wait(G - 1);
@@ -61,7 +61,7 @@ fn a_pause_keeps_the_signatures_of_an_image_that_had_not_expired() {
 
 #[test]
 fn an_image_that_expired_just_before_a_pause_returns_separately_from_its_signatures() {
-    let scene = signed(REMOVAL_LEVEL);
+    let scene = signed(levels::ALL_REMOVALS_USE_TRASH.0);
     scene.delete(1);
     scene.wait(G);
     // The pause begins after the review of the signatures, and before the trash is emptied.
@@ -78,7 +78,7 @@ fn an_image_that_expired_just_before_a_pause_returns_separately_from_its_signatu
 
 #[test]
 fn a_signature_that_was_deleted_or_replaced_does_not_come_back() {
-    let scene = signed(SIGNATURES_LEVEL);
+    let scene = signed(levels::COSIGN_TAGS_FOLLOW_IMAGE.0);
     scene.untag(&tag_of(1, "sig"));
     scene.delete(1);
     scene.put(4, &[], &[], None, &[&tag_of(1, "att")]);
@@ -90,7 +90,7 @@ fn a_signature_that_was_deleted_or_replaced_does_not_come_back() {
 
 #[test]
 fn signatures_of_collected_images_go_unless_something_else_holds_them() {
-    let scene = signed(SIGNATURES_LEVEL);
+    let scene = signed(levels::COSIGN_TAGS_FOLLOW_IMAGE.0);
     scene.put(3, &[], &[], None, &["kept"]);
     scene.put(4, &[], &[], None, &[&tag_of(9, "sig")]); // of an image in another repository
     scene.untag("v1");
@@ -104,7 +104,7 @@ fn signatures_of_collected_images_go_unless_something_else_holds_them() {
 
 #[test]
 fn signatures_stay_while_older_nodes_may_be_members() {
-    let scene = signed(SIGNATURES_LEVEL - 1);
+    let scene = signed(levels::COSIGN_TAGS_FOLLOW_IMAGE.0 - 1);
     scene.delete(1);
     assert_eq!(tags(&scene), [tag_of(1, "att"), tag_of(1, "sig")]);
 }

@@ -125,7 +125,7 @@ fn the_execution_takes_no_manifest_that_came_after_the_plan_or_is_held_by_then()
 
 #[test]
 fn feature_level_7_refuses_to_take_a_part_that_the_plan_leaves() {
-    let mut registry = Registry::at_level(PURGE_LEVEL).with_retention();
+    let mut registry = Registry::at_level(levels::PURGE_RECORDS.0).with_retention();
     registry.push(0, 100, &[1], None, "");
     registry.push(0, 102, &[100], None, "v1");
     registry.delete(0, 102);
@@ -188,7 +188,7 @@ fn a_purge_reads_no_more_beside_a_large_trash() {
 
 #[test]
 fn a_purge_is_right_while_the_trash_is_still_being_indexed() {
-    let mut registry = Registry::at_level(PURGE_LEVEL);
+    let mut registry = Registry::at_level(levels::PURGE_RECORDS.0);
     registry.push(0, 100, &[1, 2, 4], None, "leak");
     registry.push(0, 101, &[2], None, "zzz");
     registry.delete(0, 101);

@@ -12,9 +12,11 @@ async fn until_tags(cluster: &Cluster, expected: Value) {
 }
 
 #[tokio::test]
+#[ignore = "needs releases"]
 async fn it_keeps_its_images_and_is_a_problem_until_an_operator_confirms_it() {
     let level_5 = RELEASES.into_iter().find(|release| release.feature_level == 5).unwrap();
     let (mut replica, _) = unpack(level_5, 1);
+    replica.nodes[0].program = built(level_5).join("bin/flotilla");
     start_all(&mut replica).await;
     let node = &replica.nodes[0];
     let rules = json!([{"name": "west", "to": format!("http://{}", node.http), "repositories": ["pay/**"]}]);
@@ -31,7 +33,8 @@ async fn it_keeps_its_images_and_is_a_problem_until_an_operator_confirms_it() {
         })
     };
     apply(node, policy("pay/**").to_string()).await;
-    node.ask(&["cluster", "upgrade"]).await;
+    replace(&mut replica, 0, server()).await;
+    let node = &replica.nodes[0];
     until_problem(node, "anonymous has paired this site, but may not act for another site").await;
     home.client().push_image("pay/api", "v2", "v2").await.unwrap();
     until_tags(&replica, json!(["v1", "v2"])).await;

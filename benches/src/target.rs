@@ -88,7 +88,7 @@ impl Target {
         let credentials = self.credentials()?;
         let header = self.token.as_ref().map(|token| format!("Bearer {}", token.trim())).or(self.authorization.clone());
         Ok(move |urls: &[String]| {
-            let registry = Registry::spread_with(urls, credentials.clone(), settings.clone())?;
+            let registry = Registry::spread(urls, credentials.clone(), settings.clone())?;
             let registry = if self.http2 { registry.http2() } else { registry };
             header.as_ref().map_or(Ok(registry.clone()), |header| registry.authorized(header))
         })

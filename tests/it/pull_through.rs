@@ -73,7 +73,7 @@ fn section(upstream: &Upstream, keys: &str) -> String {
 
 fn registry(addresses: &[String]) -> Registry {
     let urls: Vec<_> = addresses.iter().map(|address| format!("http://{address}")).collect();
-    Registry::spread(&urls).unwrap()
+    Registry::spread(&urls, flotilla_client::registry::Credentials::Anonymous, Default::default()).unwrap()
 }
 
 /// Pulls an image like a client that has none of its blobs, and checks all bytes. Broken downloads are not continued. Returns

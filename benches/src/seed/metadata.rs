@@ -287,7 +287,7 @@ mod tests {
     use super::*;
     use flotilla_node::{
         metadata::{MetadataStore, state::invariants},
-        raft::RaftStore,
+        raft::{Options, RaftStore},
     };
     use tokio::time::Instant;
 
@@ -308,7 +308,15 @@ mod tests {
         assert!(write(&file, seed).await.is_err(), "it has never run");
         let start = async || {
             let lifecycle = Lifecycle::new();
-            let raft = RaftStore::start(&config, &lifecycle, &mut Registry::default()).await.expect("started");
+            let raft = RaftStore::start(
+                &config,
+                &lifecycle,
+                &mut Registry::default(),
+                Options::of(&config),
+                Default::default(),
+            )
+            .await
+            .expect("started");
             raft.barrier(Instant::now() + Duration::from_secs(10)).await.expect("a leader");
             raft
         };

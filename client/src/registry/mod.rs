@@ -88,12 +88,7 @@ enum Access {
 impl Registry {
     /// Creates an anonymous client for the registry at `base`, such as `http://127.0.0.1:5000`. Does not open a connection yet.
     pub fn new(base: &str) -> Result<Self, Error> {
-        Self::spread(&[base])
-    }
-
-    /// Creates an anonymous client for a registry with several addresses. Requests use them in turn, even those of one upload.
-    pub fn spread(bases: &[impl AsRef<str>]) -> Result<Self, Error> {
-        Self::build(bases, Credentials::Anonymous, Settings::default(), None)
+        Self::with(base, Credentials::Anonymous, Settings::default())
     }
 
     /// Creates a client with credentials for the registry at `base`. `settings` are those of its connections, except for
@@ -102,8 +97,8 @@ impl Registry {
         Self::build(&[base], credentials, settings, None)
     }
 
-    /// Like [`Registry::with`], for a registry with several addresses.
-    pub fn spread_with(bases: &[impl AsRef<str>], credentials: Credentials, settings: Settings) -> Result<Self, Error> {
+    /// Creates a client for a registry with several addresses. Requests use them in turn, even those of one upload.
+    pub fn spread(bases: &[impl AsRef<str>], credentials: Credentials, settings: Settings) -> Result<Self, Error> {
         Self::build(bases, credentials, settings, None)
     }
 

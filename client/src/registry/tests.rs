@@ -96,7 +96,10 @@ async fn blobs_go_and_come_back_in_every_style() {
 #[ignore = "needs docker-registry"]
 async fn an_upload_can_be_driven_step_by_step() {
     let server = Server::start("upload").await;
-    let (registry, here) = (Registry::spread(&[&server.url, &server.url]).expect("addresses"), repository("steps"));
+    let (registry, here) = (
+        Registry::spread(&[&server.url, &server.url], Credentials::Anonymous, Default::default()).expect("addresses"),
+        repository("steps"),
+    );
     let mut upload = registry.start_upload(&here).await.expect("begun");
     registry.patch_upload(&mut upload, Some("0-4"), Bytes::from_static(b"hello").into()).await.expect("first");
     assert_eq!(registry.upload_offset(&upload).await.expect("status"), 5);

@@ -214,7 +214,12 @@ async fn a_later_pass_takes_what_has_changed_there_and_leaves_what_has_changed_h
     }
     world.desk.delete("app", &removed).await.unwrap();
     let access = Access::open().with_state(world.metadata.clone(), None);
-    access.steward().unwrap().apply("rules: []\nimmutable: [{repositories: app, tags: 'v*'}]", 0, None).await.unwrap();
+    access
+        .steward()
+        .unwrap()
+        .apply(None, "rules: []\nimmutable: [{repositories: app, tags: 'v*'}]", 0, None)
+        .await
+        .unwrap();
     let [moved, new, ..] = ["moved", "new", "both", "v1"].map(|tag| old.image("app", tag, &format!("second {tag}")).0);
     world.remove(&OldTree::revision("app", &deleted));
     world.remove("repositories/app/_manifests/tags/deleted");

@@ -49,6 +49,9 @@ pub enum Error {
     /// The state does not allow the change.
     #[error("{0}")]
     Conflict(String),
+    /// A refusal that the CLI and the web UI word differently.
+    #[error(transparent)]
+    Obstacle(#[from] super::Obstacle),
     /// The metadata cannot be read or changed.
     #[error(transparent)]
     Metadata(#[from] metadata::Error),

@@ -5,7 +5,6 @@
 
 mod accounts;
 mod check;
-mod error;
 mod members;
 mod namespaces;
 mod ownership;
@@ -13,7 +12,6 @@ mod users;
 mod warnings;
 mod who;
 
-pub(crate) use error::{Obstacle, StewardError};
 pub(crate) use namespaces::Author;
 pub(crate) use ownership::OwnershipChange;
 
@@ -109,12 +107,8 @@ impl Steward<'_> {
     }
 
     /// Makes a document the policy, if the version `replaces` is still in force. `removes` confirms the number of tags that go.
-    pub async fn apply(&self, text: &str, replaces: u64, removes: Option<u64>) -> Result<Plan, Error> {
-        self.apply_as(None, text, replaces, removes).await
-    }
-
-    /// The same with the author for the history.
-    pub(crate) async fn apply_as(
+    /// `actor` is its author in the history.
+    pub(crate) async fn apply(
         &self,
         actor: Option<wire::Actor>,
         text: &str,

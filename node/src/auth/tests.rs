@@ -78,27 +78,27 @@ async fn a_document_keeps_its_comments_and_replaces_only_its_version() {
     assert!(configured.starts_with("version: 0\n") && configured.contains(r#"users: ["$all"]"#), "{configured}");
     assert!(steward.plan(&configured).await.unwrap().changes.is_empty());
 
-    let plan = steward.apply(FIRST, 0, None).await.unwrap();
+    let plan = steward.apply(None, FIRST, 0, None).await.unwrap();
     assert_eq!((plan.version, plan.changes.len(), plan.warnings.len()), (1, 3, 2), "{plan:?}");
     let got = steward.policy().await.unwrap().text;
     assert_eq!(got, format!("version: 1\n{FIRST}"));
-    assert!(matches!(steward.apply(FIRST, 0, None).await, Err(Error::Conflict(_))));
+    assert!(matches!(steward.apply(None, FIRST, 0, None).await, Err(Error::Conflict(_))));
     assert!(!steward.plan(FIRST).await.unwrap().is_new);
 
     let [mine, theirs] = ["bob", "eve"].map(|user| got.replace("ann", user));
     assert_eq!(
-        steward.apply(&mine, 1, None).await.unwrap().changes,
+        steward.apply(None, &mine, 1, None).await.unwrap().changes,
         ["- group team-pay: ann", "+ group team-pay: bob"]
     );
     let [again, late] = [steward.plan(&mine).await.unwrap(), steward.plan(&theirs).await.unwrap()];
     assert!(!again.is_new && again.mistakes.is_empty() && !late.is_new, "{again:?}");
     assert_eq!(late.mistakes[0].problem, "the file was made from version 1, but version 2 is in force");
-    assert!(matches!(steward.apply(&theirs, 2, None).await, Err(Error::Invalid(_))));
+    assert!(matches!(steward.apply(None, &theirs, 2, None).await, Err(Error::Invalid(_))));
 
     // What is printed can be applied, whatever the layout was.
     for (version, text) in (2..).zip([r#"{"version": 2, "rules": []}"#, "---\n  rules: []\n  groups: {'x y': ['ä\"']}"])
     {
-        steward.apply(text, version, None).await.unwrap();
+        steward.apply(None, text, version, None).await.unwrap();
         let plan = steward.plan(&steward.policy().await.unwrap().text).await.unwrap();
         assert!(plan.version == version + 1 && !plan.is_new && plan.mistakes.is_empty(), "{plan:?}");
     }
@@ -108,7 +108,7 @@ async fn a_document_keeps_its_comments_and_replaces_only_its_version() {
 async fn a_check_names_the_rule_and_the_group() {
     let access = open_registry(FEATURE_LEVEL);
     let steward = access.steward().unwrap();
-    steward.apply(FIRST, 0, None).await.unwrap();
+    steward.apply(None, FIRST, 0, None).await.unwrap();
     let check = async |user: &str, groups: &[&str]| {
         let (user, groups) = (user.to_owned(), groups.iter().map(|group| (*group).to_owned()).collect());
         steward
@@ -247,7 +247,7 @@ async fn exclusions_and_classes_only_work_in_rules_for_tags() {
         "repositories: a, tags: '[0-9]'",
     ] {
         let text = format!("rules: []\nimmutable: [{{{rule}}}]");
-        open_registry(7).steward().unwrap().apply(&text, 0, None).await.unwrap();
+        open_registry(7).steward().unwrap().apply(None, &text, 0, None).await.unwrap();
     }
 
     for text in [
@@ -256,6 +256,6 @@ async fn exclusions_and_classes_only_work_in_rules_for_tags() {
         "rules: []\nimmutable: [{repositories: a, tags: 'v[0-9'}]",
         "rules: []\nimmutable: [{repositories: a, tags: 'v[0-9]+'}]",
     ] {
-        open_registry(7).steward().unwrap().apply(text, 0, None).await.unwrap_err();
+        open_registry(7).steward().unwrap().apply(None, text, 0, None).await.unwrap_err();
     }
 }

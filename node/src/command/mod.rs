@@ -11,7 +11,7 @@ mod running;
 mod stores;
 
 pub use adopt::check_adoption;
-pub use check::{Checked, check};
+pub use check::check;
 pub use explain::explain;
 pub use garbage_collect::{Output, garbage_collect};
 pub use recover::{Choices, recover};

@@ -5,13 +5,12 @@ use super::{
     inspect::{Inspected, Setting},
     key::{self, Rule, is_below, join},
     kind::{Kind, Wrong, is_odd_duration},
-    mistake::{Mistake, Mistakes, Notice, shown},
+    mistake::{Mistake, Mistakes, Notice, Typo, shown},
     overrides,
     sections::stateless,
     value,
     yaml::YamlFix,
 };
-use crate::frozen_text::internal::KEY_UNKNOWN;
 use flotilla_client::text;
 use serde_json::Value;
 use std::{
@@ -205,7 +204,7 @@ impl Loader {
         let value = read(&inner);
         let moved = |key: &str| key.replacen(section, path, 1);
         for notice in inner.notices.into_inner() {
-            match notice.is_slip() {
+            match notice.typo.is_some() {
                 true => self.mistake(&moved(&notice.key), "unknown key in this section", "correct or remove it"),
                 false => self.notices.borrow_mut().push(Notice { key: moved(&notice.key), ..notice }),
             }
@@ -247,7 +246,8 @@ impl Loader {
                 }
             },
             None if key::first(path) == LENIENT && !section => {
-                let notice = Notice::ignored(path, format!("{}{}", KEY_UNKNOWN, self.origin(path)));
+                let notice =
+                    Notice::ignored(path, format!("unknown setting{}", self.origin(path))).about(Typo::UnknownKey);
                 self.notices.borrow_mut().push(notice.warning());
             }
             None if our_sections().contains(key::first(path)) && (!path.contains('.') || !section) => {
@@ -259,7 +259,9 @@ impl Loader {
                 let variable = self.origins.iter().find(|(origin, ..)| origin == path || is_below(path, origin));
                 let from = variable.map(|(_, name, _)| format!(" (variable {name})")).unwrap_or_default();
                 let nested = if path.ends_with('"') { "; write nested sections, without dots" } else { "" };
-                ignored(&format!("{}{from}{nested}", KEY_UNKNOWN));
+                let typo = if from.is_empty() && nested.is_empty() { Typo::UnknownKey } else { Typo::OddKey };
+                let notice = Notice::ignored(path, format!("unknown setting{from}{nested}"));
+                self.notices.borrow_mut().push(notice.about(typo));
             }
         }
     }
@@ -284,8 +286,14 @@ impl Loader {
 
     /// Like [`Loader::notice`], as a warning. It replaces the notices about this key.
     pub(super) fn warn(&self, path: &str, text: impl Into<String>) {
-        self.notices.borrow_mut().retain(|notice| notice.key != path);
-        self.add_warning(path, text);
+        self.replace_notices(Notice::new(path, text).warning());
+    }
+
+    /// Makes this the only notice about its key.
+    pub(super) fn replace_notices(&self, notice: Notice) {
+        let mut notices = self.notices.borrow_mut();
+        notices.retain(|other| other.key != notice.key);
+        notices.push(notice);
     }
 
     /// Like [`Loader::warn`], but keeps the other notices about this key.
@@ -296,7 +304,7 @@ impl Loader {
     /// The keys of the file that are ignored because they are unknown, and have no warning yet.
     pub(super) fn unknown_keys(&self) -> Vec<String> {
         let notices = self.notices.borrow();
-        let unknown = notices.iter().filter(|notice| notice.text.ends_with(KEY_UNKNOWN) && !notice.is_warning);
+        let unknown = notices.iter().filter(|notice| notice.typo == Some(Typo::UnknownKey) && !notice.is_warning);
         unknown.map(|notice| notice.key.clone()).collect()
     }
 

@@ -1,6 +1,5 @@
 //! Mistakes that prevent the start, and notices about settings that have no effect or another one than written.
 
-use crate::frozen_text::internal::{KEY_MISSPELT, KEY_REPEATED, KEY_UNKNOWN};
 use serde_json::Value;
 use std::fmt;
 
@@ -53,12 +52,27 @@ pub struct Notice {
     pub text: String,
     /// True if the registry may be less protected than its operator has meant, or of no use.
     pub is_warning: bool,
+    /// Set if the name of the key is probably not what its author meant.
+    pub typo: Option<Typo>,
+}
+
+/// Ways in which the name of a key can be wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Typo {
+    /// The file has a key that is unknown.
+    UnknownKey,
+    /// An unknown key that gets no guess at its meaning: it is from a variable, or has dots in its name.
+    OddKey,
+    /// The key is ignored, but resembles a section.
+    MisspeltSection,
+    /// The key is there more than once.
+    Repeated,
 }
 
 impl Notice {
     /// A notice that is no warning.
     pub(super) fn new(key: impl Into<String>, text: impl Into<String>) -> Self {
-        Self { key: key.into(), text: text.into(), is_warning: false }
+        Self { key: key.into(), text: text.into(), is_warning: false, typo: None }
     }
 
     /// The same as a warning.
@@ -73,17 +87,11 @@ impl Notice {
 
     /// A key that is there more than once.
     pub(super) fn repeated(key: impl Into<String>) -> Self {
-        Self::new(key, KEY_REPEATED)
+        Self::new(key, "is there more than once: the last value counts").about(Typo::Repeated)
     }
 
-    /// True for a key that is unknown or repeated.
-    pub(super) fn is_slip(&self) -> bool {
-        self.text.contains(KEY_UNKNOWN) || self.text == KEY_REPEATED || self.is_misspelt()
-    }
-
-    /// True for a key that is ignored, but resembles a section.
-    pub(super) fn is_misspelt(&self) -> bool {
-        self.text.ends_with(KEY_MISSPELT)
+    pub(super) fn about(self, typo: Typo) -> Self {
+        Self { typo: Some(typo), ..self }
     }
 }
 

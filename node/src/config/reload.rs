@@ -1,6 +1,6 @@
 //! Takes the sections that can change while a node runs from a new text of its configuration file.
 
-use super::{Config, Fingerprints, Inspected, Notice, inspect_yaml, shared::is_in};
+use super::{Config, Fingerprints, Inspected, Notice, inspect_yaml, mistake::Typo, shared::is_in};
 
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -40,7 +40,7 @@ impl Reloadable {
     }
 
     fn misspelt_keys(&self) -> impl Iterator<Item = &Notice> {
-        self.started.loaded.notices.iter().filter(|notice| notice.is_misspelt())
+        self.started.loaded.notices.iter().filter(|notice| notice.typo == Some(Typo::MisspeltSection))
     }
 
     /// The configuration `present` with the sections of `text` that need no restart.
@@ -49,7 +49,7 @@ impl Reloadable {
         let new = inspect_yaml(text, self.env.clone()).map_err(|mistakes| one_line(mistakes.to_string()))?;
         // A start only mentions a misspelled key, as registry:2 does. Here it would switch off what is running.
         let is_known = |key: &str| self.started.loaded.notices.iter().any(|notice| notice.key == key);
-        let slip = new.loaded.notices.iter().find(|notice| notice.is_slip() && !is_known(&notice.key));
+        let slip = new.loaded.notices.iter().find(|notice| notice.typo.is_some() && !is_known(&notice.key));
         let (before, after) = (fixed_values(&self.started), fixed_values(&new));
         let waiting: BTreeSet<_> = before.symmetric_difference(&after).map(|(key, _)| (*key).to_owned()).collect();
         let Config { events, notifications, proxy, replication, fingerprints, .. } = new.loaded.config.clone();

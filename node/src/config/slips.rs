@@ -5,8 +5,8 @@ use super::{
     Config,
     key::{self, Rule, is_below, join},
     load::Loader,
+    mistake::{Notice, Typo},
 };
-use crate::frozen_text::internal::KEY_MISSPELT;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
@@ -99,7 +99,8 @@ impl Loader {
     }
 
     fn warn_of_slip(&self, path: &str, section: &str, effect: &str) {
-        self.warn(path, format!("is ignored, {effect}: if it means `{section}`, {KEY_MISSPELT}"));
+        let text = format!("is ignored, {effect}: if it means `{section}`, correct its spelling or indentation");
+        self.replace_notices(Notice::new(path, text).about(Typo::MisspeltSection).warning());
     }
 
     /// True if `value` is the section `access` or its rules.

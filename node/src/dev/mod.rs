@@ -48,11 +48,6 @@ pub struct Options {
     /// Region of the bucket
     #[arg(long, value_name = "NAME")]
     pub s3_region: Option<String>,
-}
-
-// The arguments that `Options` cannot get, because it is released.
-#[derive(Args, Default)]
-pub(crate) struct Extras {
     /// Create demo users, teams and sample images, and print the credentials
     #[arg(long)]
     demo: bool,
@@ -72,13 +67,8 @@ pub(crate) struct Extras {
 /// # Errors
 /// If the data directory is in use, an address is taken, or a node does not become ready (its log's tail is in the text).
 pub async fn run(options: Options) -> anyhow::Result<()> {
-    run_with(options, Extras::default()).await
-}
-
-/// Like [`run`], with all arguments of the command.
-pub(crate) async fn run_with(options: Options, extras: Extras) -> anyhow::Result<()> {
     let program = std::env::current_exe().context("cannot find the path of this program")?;
-    run_program(options, extras, program, stop_signals()?).await
+    run_program(options, program, stop_signals()?).await
 }
 
 /// Cancelled by signals: `soft` by the first one, `hard` by the second.
@@ -106,24 +96,24 @@ fn stop_signals() -> anyhow::Result<Signals> {
     Ok(Signals { soft, hard, _watcher: watcher })
 }
 
-async fn run_program(options: Options, extras: Extras, program: PathBuf, signals: Signals) -> anyhow::Result<()> {
+async fn run_program(options: Options, program: PathBuf, signals: Signals) -> anyhow::Result<()> {
     let socket = crate::node::listen::bind(&options.listen).await.context("--listen needs a free address host:port")?;
     let listen = socket.local_addr()?;
 
-    let demo = demo::Demo::open(&options.data, &extras, listen)?;
+    let demo = demo::Demo::open(&options, listen)?;
     let mut settings = settings::Settings::default();
     if let Some(demo) = &demo {
         settings.add(&demo.settings());
     }
-    if let Some(file) = &extras.config {
+    if let Some(file) = &options.config {
         settings.add_file(file)?;
     }
 
-    let cluster = files::prepare(&options, extras.stateless.into(), &settings)?;
+    let cluster = files::prepare(&options, options.stateless.into(), &settings)?;
     let hints = hints::Hints::new(client_address(listen), &program, &options.data)?;
     let mut nodes = nodes::Nodes::start(&program, &cluster, demo.is_some())?;
 
-    let member_pids = &nodes.pids[..nodes.pids.len() - usize::from(extras.stateless)];
+    let member_pids = &nodes.pids[..nodes.pids.len() - usize::from(options.stateless)];
     let hints = if demo.is_some() { hints.for_demo(member_pids) } else { hints.for_empty_cluster() };
     let result = serve(&cluster, demo.as_ref(), &mut nodes, socket, listen, &hints, &signals).await;
     nodes.stop(&signals.hard).await;

@@ -12,6 +12,10 @@ fn options(data: &std::path::Path) -> Options {
         s3_endpoint: None,
         s3_bucket: None,
         s3_region: None,
+        demo: false,
+        expose_demo: false,
+        config: None,
+        stateless: 0,
     }
 }
 
@@ -105,10 +109,7 @@ fn signals() -> Signals {
 async fn a_node_that_fails_to_start_shows_its_log_and_nothing_stays() {
     let folder = tempfile::tempdir().unwrap();
     let program = script(folder.path(), "#!/bin/sh\necho it is broken >&2\nexit 3\n");
-    let error = run_program(options(&folder.path().join("data")), Extras::default(), program, signals())
-        .await
-        .unwrap_err()
-        .to_string();
+    let error = run_program(options(&folder.path().join("data")), program, signals()).await.unwrap_err().to_string();
     assert!(error.contains("it is broken") && error.contains("exit status: 3"), "{error}");
 }
 
@@ -119,7 +120,7 @@ async fn a_signal_stops_every_process() {
     let data = folder.path().join("data");
     let signals = signals();
     let soft = signals.soft.clone();
-    let run = run_program(options(&data), Extras::default(), program, signals);
+    let run = run_program(options(&data), program, signals);
     let stop = async {
         let config = loop {
             if let Ok(config) = data.join("node-3/config.yml").canonicalize()

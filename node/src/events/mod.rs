@@ -28,7 +28,6 @@ mod tests;
 pub use envelope::Source;
 pub use pull_line::{Pulled, Requester};
 pub use pulls::Pulls;
-pub use start::open;
 pub(crate) use start::reopen;
 
 use crate::{config::Notifications, metadata::MetadataStore, problems::kinds, workers::Supervisor};

@@ -234,7 +234,7 @@ pub fn classify(error: &Error) -> (StatusCode, ErrorCode) {
             auth::Error::Invalid(_) => (StatusCode::BAD_REQUEST, ErrorCode::Unsupported),
             auth::Error::Beyond(_) => (StatusCode::FORBIDDEN, ErrorCode::Denied),
             auth::Error::Unknown(_) => (StatusCode::NOT_FOUND, ErrorCode::NameUnknown),
-            auth::Error::Conflict(_) => (StatusCode::CONFLICT, ErrorCode::Denied),
+            auth::Error::Conflict(_) | auth::Error::Obstacle(_) => (StatusCode::CONFLICT, ErrorCode::Denied),
             auth::Error::Metadata(_) => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
         },
         Error::Upstream(error, unknown) => match error {
@@ -292,7 +292,7 @@ pub fn operators_task(error: &Error) -> Option<&'static str> {
 /// Message for a request that an outage prevents. It names no node: anybody may read it.
 fn outage(error: &Error) -> Option<&'static str> {
     match error {
-        Error::Registry(error) if error.is_degraded_miss() => {
+        Error::Registry(registry::Error::MissingWhileDegraded) => {
             Some("the registry has no leader, and this content is missing from its last known state; try again later")
         }
         Error::Registry(registry::Error::Metadata(metadata::Error::NoQuorum(_))) => {
@@ -323,7 +323,9 @@ fn answer(error: &registry::Error) -> (StatusCode, ErrorCode) {
         Error::UploadUnknown(_) => (StatusCode::NOT_FOUND, ErrorCode::BlobUploadUnknown),
         Error::UploadFull(_) | Error::BodyIncomplete(_) => (StatusCode::BAD_REQUEST, ErrorCode::BlobUploadInvalid),
         Error::OffsetMismatch { .. } => (StatusCode::RANGE_NOT_SATISFIABLE, ErrorCode::RangeInvalid),
-        Error::BlobDamaged(_) | Error::CommitRunning(_) => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
+        Error::BlobDamaged(_) | Error::CommitRunning(_) | Error::MissingWhileDegraded => {
+            (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable)
+        }
         Error::Conflict(_) => (StatusCode::CONFLICT, ErrorCode::Denied),
         Error::Forbidden(_) => (StatusCode::FORBIDDEN, ErrorCode::Denied),
         Error::Invalid(_) => (StatusCode::BAD_REQUEST, ErrorCode::Unsupported),

@@ -8,7 +8,6 @@ use crate::{
     admission::Admission,
     audit::Audit,
     auth::{Access, Caller, NotVerified, Resource, people::Freshness},
-    blobstore::SPILL_DEFAULT,
     events::Pulls,
     health::Health,
     lifecycle::Readiness,
@@ -104,14 +103,8 @@ struct Inner {
 }
 
 impl Front {
-    /// Creates the server from its components.
-    pub fn new(setup: Setup) -> Self {
-        let admission = Admission::new(None, SPILL_DEFAULT as u64, setup.limits.requests);
-        Self::of_cluster(setup, None, admission, None)
-    }
-
-    /// Like [`Front::new`], for a server that names its cluster to clients that ask.
-    pub(crate) fn of_cluster(
+    /// Creates the server from its components. It names `cluster_id` to clients that ask.
+    pub(crate) fn new(
         mut setup: Setup,
         cluster_id: Option<String>,
         admission: Arc<Admission>,

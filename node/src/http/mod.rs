@@ -45,7 +45,7 @@ pub use metrics::Metrics;
 pub use ops::Ops;
 pub use origin::{Origin, Origins};
 pub(crate) use stateless::StatelessFront;
-pub use web::{GetStatus, Web};
+pub use web::Web;
 
 #[cfg(test)]
 mod tests;

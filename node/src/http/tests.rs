@@ -155,7 +155,7 @@ impl Cluster {
             let web = Some(web::parts(&registry, &metadata));
             let setup = Setup { web, ..Setup::new(registry, ready.clone(), metrics.clone()) };
             let audit = audits.get(node).cloned();
-            let front = Front::new(Setup { access: access.clone(), access_log: AccessLog::Structured, audit, ..setup });
+            let front = front_of(Setup { access: access.clone(), access_log: AccessLog::Structured, audit, ..setup });
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             addresses.push(listener.local_addr().unwrap());
             let handler = move |request| front.clone().handle(request);
@@ -331,4 +331,11 @@ fn a_body_knows_its_size() {
     use http_body::Body as _;
     assert_eq!(Body::Full(Some(Bytes::from_static(b"abc"))).size_hint().exact(), Some(3));
     assert!(Body::Empty.is_end_stream());
+}
+
+/// A server outside a cluster, without requests of operators.
+fn front_of(setup: Setup) -> Front {
+    let admission =
+        crate::admission::Admission::new(None, crate::blobstore::SPILL_DEFAULT as u64, setup.limits.requests);
+    Front::new(setup, None, admission, None)
 }

@@ -118,7 +118,7 @@ async fn build_raft(
     let origin = restores_from_backup.then(|| -> Arc<dyn Origin> { Arc::new(ownership.clone()) });
 
     let sources = raft::Sources { origin, witness: Some(Arc::new(ownership.clone())), store_owner };
-    RaftStore::start_with(config, lifecycle, metrics, raft::Options::of(config), sources).await.context("cluster")
+    RaftStore::start(config, lifecycle, metrics, raft::Options::of(config), sources).await.context("cluster")
 }
 
 /// `None` if all stores are directories, which need no cache. The metrics exist in either case.

@@ -59,7 +59,6 @@ use crate::{
     telemetry,
     workers::{Supervisor, settings::Replicated},
 };
-use futures_util::future::LocalBoxFuture;
 use open::Opened;
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry as MetricsRegistry};
@@ -72,22 +71,11 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-/// Runs a node until it is asked to stop, or fails.
-///
-/// Boxed, so that the node is compiled with this library and not again with each program that awaits it.
-pub fn run(config: Config, lifecycle: Lifecycle) -> LocalBoxFuture<'static, anyhow::Result<()>> {
-    run_with(config, None, lifecycle)
-}
-
-/// Like [`run`]. The node reloads upstreams, replication rules and endpoints when `file` changes.
-pub fn run_with(
-    config: Config,
-    file: Option<Reloadable>,
-    lifecycle: Lifecycle,
-) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+/// Runs a node until it is asked to stop, or fails. It reloads upstreams, replication rules and endpoints when `file` changes.
+pub async fn run(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle) -> anyhow::Result<()> {
     match config.stateless.clone() {
-        Some(section) => Box::pin(async move { stateless::run(&config, &section, lifecycle).await }),
-        None => Box::pin(run_node(config, file, lifecycle)),
+        Some(section) => Box::pin(stateless::run(&config, &section, lifecycle)).await,
+        None => Box::pin(run_node(config, file, lifecycle)).await,
     }
 }
 

@@ -134,7 +134,7 @@ pub(super) fn open_tls(tls: HttpTls, lifecycle: &Lifecycle, registry: &mut Regis
         ServerCertificate::Files { .. } => None,
     };
 
-    let reloader = tls::Reloader::open_with(tls, served, metrics).context("http.tls")?;
+    let reloader = tls::Reloader::open(tls, served, metrics).context("http.tls")?;
     let opened = PublicTls { acceptor: reloader.acceptor(), ordered, refusal: reloader.refusal() };
     lifecycle.spawn(reloader.run(lifecycle.draining().clone()));
     Ok(opened)

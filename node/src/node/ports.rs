@@ -57,20 +57,20 @@ impl Node {
             Some(self.secondary.clone()),
             self.lifecycle.clone(),
         );
-        let operators = Operators::new(
-            self.reporter(),
-            self.ownership.clone(),
-            self.access.clone(),
-            (operator::Desk::new(self.registry.clone()), verifier),
-            None,
-            self.audit.clone(),
-            self.lifecycle.clone(),
-        );
+        let operators = Operators::new(operator::Parts {
+            reporter: self.reporter(),
+            ownership: self.ownership.clone(),
+            access: self.access.clone(),
+            desk: operator::Desk::new(self.registry.clone()),
+            verifier,
+            audit: self.audit.clone(),
+            lifecycle: self.lifecycle.clone(),
+            addresses: self.addresses(),
+            secondary: self.secondary.clone(),
+            storage: self.storage_survey.clone(),
+            webhook_sender: self.webhook_sender()?,
+        });
         self.publish(self.remotes(), &operators);
-        operators.set_addresses(self.addresses());
-        operators.set_secondary(self.secondary.clone());
-        operators.set_storage(self.storage_survey.clone());
-        operators.set_webhook_sender(self.webhook_sender()?);
         self.raft.serve_operators(operator::at_port(&operators));
         let at_socket = operators.clone();
         let answer = move |from, json| at_socket.clone().answer(from, json);
@@ -123,7 +123,7 @@ impl Node {
             pulls: None,
             web: Some(web),
         };
-        let front = http::Front::of_cluster(setup, Some(cluster_id), self.admission.clone(), Some(operators));
+        let front = http::Front::new(setup, Some(cluster_id), self.admission.clone(), Some(operators));
         let settings = server::Settings {
             metrics: Some(self.http_metrics.clone()),
             limits,

@@ -41,7 +41,7 @@ async fn metrics_of_stateless_node(dir: &Path) -> String {
         "stateless": {"members": format!("http://{}", free_address()), "directory": dir.join("cache")},
     });
     let lifecycle = Lifecycle::new();
-    let node = run(config::from_yaml(&text.to_string(), []).unwrap().config, lifecycle.clone());
+    let node = run(config::from_yaml(&text.to_string(), []).unwrap().config, None, lifecycle.clone());
     let look = async {
         shows(ops, "/readyz", "no member is ready").await;
         let (_, metrics) = get(ops, "/metrics").await.unwrap();
@@ -84,7 +84,7 @@ async fn the_metrics_page_is_up_to_date() {
     });
     let config = config::from_yaml(&text.to_string(), []).unwrap().config;
     let lifecycle = Lifecycle::new();
-    let node = run(config, lifecycle.clone());
+    let node = run(config, None, lifecycle.clone());
     let look = async {
         shows(ops, "/readyz", "ready\n").await;
         let (_, metrics) = get(ops, "/metrics").await.unwrap();
@@ -114,7 +114,7 @@ async fn the_ops_address_answers_while_requests_drain() {
     });
     let config = config::from_yaml(&text.to_string(), []).unwrap().config;
     let lifecycle = Lifecycle::new();
-    let node = run(config, lifecycle.clone());
+    let node = run(config, None, lifecycle.clone());
     let look = async {
         shows(ops, "/readyz", "ready\n").await;
         let mut upload = TcpStream::connect(public).await.unwrap();

@@ -2,7 +2,7 @@
 
 use super::{Desk, Operators, RobotAuthority, Sender, names::repository_name};
 use crate::auth::{
-    self, Audience, Steward, StewardError, StoredLogins,
+    self, Audience, Steward, StoredLogins,
     robots::{Manager, Robots},
 };
 use anyhow::Context as _;
@@ -20,11 +20,11 @@ use flotilla_proto::{
 pub(super) const STATELESS: &str = "this node has no metadata";
 
 /// Makes a refusal of every error that another attempt would meet again.
-pub(super) fn refused(error: impl Into<StewardError>) -> anyhow::Error {
-    match error.into() {
-        StewardError::Obstacle(obstacle) => obstacle.into(),
-        StewardError::Other(auth::Error::Metadata(error)) => error.into(),
-        StewardError::Other(error) => Refused(error.to_string()).into(),
+pub(super) fn refused(error: auth::Error) -> anyhow::Error {
+    match error {
+        auth::Error::Obstacle(obstacle) => obstacle.into(),
+        auth::Error::Metadata(error) => error.into(),
+        error => Refused(error.to_string()).into(),
     }
 }
 

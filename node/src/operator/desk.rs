@@ -398,6 +398,7 @@ pub(super) fn refusal(error: registry::Error) -> anyhow::Error {
         | registry::Error::DeletesDisabled
         | registry::Error::Cached(_)) => Refused(error.to_string()).into(),
         registry::Error::Metadata(error) => error.into(),
+        error @ registry::Error::MissingWhileDegraded => metadata::Error::NoQuorum(error.to_string()).into(),
         error => error.into(),
     }
 }

@@ -114,11 +114,7 @@ use http::StatusCode;
 use parking_lot::RwLock;
 use purge::LayerRelease;
 use reply::{is_refusal, reply};
-use std::{
-    net::IpAddr,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 use storage::StorageSurvey;
 use tokio::{runtime::Handle, sync::Semaphore};
 
@@ -184,26 +180,48 @@ pub struct Operators {
     places: Arc<Semaphore>,
     /// For callers without a role, who share them fairly.
     places_of_users: Arc<Pool>,
-    addresses: OnceLock<Addresses>,
-    secondary: OnceLock<Arc<SecondaryStore>>,
-    storage: OnceLock<Arc<StorageSurvey>>,
-    webhook_sender: OnceLock<Arc<webhooks::Sender>>,
+    addresses: Addresses,
+    secondary: Arc<SecondaryStore>,
+    storage: Arc<StorageSurvey>,
+    webhook_sender: Arc<webhooks::Sender>,
     layer_release: LayerRelease,
     slow_parts: overview::SlowParts,
     fleet: Arc<FleetReports>,
 }
 
+/// The parts of a node that answer the requests of operators.
+pub(crate) struct Parts {
+    pub(crate) reporter: Reporter,
+    pub(crate) ownership: Ownership,
+    pub(crate) access: Arc<Access>,
+    pub(crate) desk: Desk,
+    pub(crate) verifier: Verifier,
+    pub(crate) audit: Option<Audit>,
+    pub(crate) lifecycle: Lifecycle,
+    /// The public addresses of this node.
+    pub(crate) addresses: Addresses,
+    pub(crate) secondary: Arc<SecondaryStore>,
+    pub(crate) storage: Arc<StorageSurvey>,
+    /// Sends the tests of webhooks.
+    pub(crate) webhook_sender: Arc<webhooks::Sender>,
+}
+
 impl Operators {
     /// Requests will be answered on the runtime of the caller.
-    pub fn new(
-        reporter: Reporter,
-        ownership: Ownership,
-        access: Arc<Access>,
-        (desk, verifier): (Desk, Verifier),
-        proxy: Option<Proxy>,
-        audit: Option<Audit>,
-        lifecycle: Lifecycle,
-    ) -> Arc<Self> {
+    pub(crate) fn new(parts: Parts) -> Arc<Self> {
+        let Parts {
+            reporter,
+            ownership,
+            access,
+            desk,
+            verifier,
+            audit,
+            lifecycle,
+            addresses,
+            secondary,
+            storage,
+            webhook_sender,
+        } = parts;
         let places = Arc::new(Semaphore::new(REQUESTS_MAX));
         Arc::new(Self {
             raft: reporter.raft.clone(),
@@ -215,39 +233,19 @@ impl Operators {
             images_of_users: images::Catalog::new(desk.registry().clone()),
             desk,
             verifier,
-            proxy: RwLock::new(proxy),
+            proxy: RwLock::new(None),
             audit,
             lifecycle,
             runtime: Handle::current(),
             places,
             places_of_users: Pool::new(REQUESTS_MAX as u64),
-            addresses: OnceLock::new(),
-            secondary: OnceLock::new(),
-            storage: OnceLock::new(),
-            webhook_sender: OnceLock::new(),
+            addresses,
+            secondary,
+            storage,
+            webhook_sender,
             slow_parts: Default::default(),
             fleet: Arc::default(),
         })
-    }
-
-    /// Sets the public addresses of this node, once.
-    pub(crate) fn set_addresses(&self, addresses: Addresses) {
-        self.addresses.get_or_init(|| addresses);
-    }
-
-    /// Sets the part of the node that answers requests about its stores, once.
-    pub(crate) fn set_secondary(&self, secondary: Arc<SecondaryStore>) {
-        self.secondary.get_or_init(|| secondary);
-    }
-
-    /// Sets the part of the node that sends the tests of webhooks, once.
-    pub(crate) fn set_webhook_sender(&self, sender: Arc<webhooks::Sender>) {
-        self.webhook_sender.get_or_init(|| sender);
-    }
-
-    /// Sets the part of the node that computes the storage breakdown, once.
-    pub(crate) fn set_storage(&self, storage: Arc<StorageSurvey>) {
-        self.storage.get_or_init(|| storage);
     }
 
     pub(crate) fn fleet(&self) -> &Arc<FleetReports> {
@@ -257,10 +255,6 @@ impl Operators {
     /// Like [`Reporter::status`], with the stateless nodes.
     pub(crate) async fn status(&self, hash: bool) -> anyhow::Result<Status> {
         Ok(Status { stateless: self.fleet.summary(), ..self.reporter.status(hash).await? })
-    }
-
-    fn secondary(&self) -> anyhow::Result<&SecondaryStore> {
-        Ok(self.secondary.get().context("the node is starting")?)
     }
 
     /// Answers a request with an HTTP status and JSON, and writes changes to the audit log. Continues if the client disconnects,
@@ -352,9 +346,7 @@ impl Operators {
             Ask::AddWebhook(asked) => self.add_webhook(&desk, asked).await.and_then(reply::<AddWebhook>),
             Ask::ConfirmWebhook(asked) => desk.confirm_webhook(asked).await.and_then(reply::<ConfirmWebhook>),
             Ask::DeleteWebhook(asked) => desk.delete_webhook(asked).await.and_then(reply::<DeleteWebhook>),
-            Ask::TestWebhook(asked) => reply::<TestWebhook>(
-                desk.test_webhook(asked, self.webhook_sender.get().context("the node is starting")?).await?,
-            ),
+            Ask::TestWebhook(asked) => reply::<TestWebhook>(desk.test_webhook(asked, &self.webhook_sender).await?),
             Ask::PlanTag(asked) => reply::<PlanTag>(desk.plan_tag(asked).await?),
             Ask::TagImage(asked) => reply::<TagImage>(desk.tag(asked).await?.to_string()),
             Ask::GetDescription(asked) => reply::<GetDescription>(desk.description(&asked.repository).await?),
@@ -365,9 +357,7 @@ impl Operators {
             }
             Ask::GetStatus(GetStatus { hash }) => reply::<GetStatus>(self.status(hash).await?),
             Ask::GetWorkers(_) => reply::<GetWorkers>(self.raft.problems().workers()),
-            Ask::GetStorage(asked) => {
-                reply::<GetStorage>(self.storage.get().context("the node is starting")?.answer(&asked).await?)
-            }
+            Ask::GetStorage(asked) => reply::<GetStorage>(self.storage.answer(&asked).await?),
             Ask::CheckPatterns(asked) => reply::<CheckPatterns>(desk.check_patterns(asked.repositories).await?),
             Ask::PurgeImage(asked) => reply::<PurgeImage>(self.purge_image(from, &desk, asked).await?),
             Ask::EmptyTrash(asked) => reply::<EmptyTrash>(self.empty_trash(&desk, asked).await?),
@@ -426,9 +416,9 @@ impl Operators {
             Ask::YieldStore(YieldStore { force }) => reply::<YieldStore>(Decided {
                 message: self.ownership.give_up(&self.raft, &self.lifecycle, force).await?,
             }),
-            Ask::GetStores(_) => reply::<GetStores>(self.secondary()?.status().await?),
-            Ask::SwitchStore(asked) => reply::<SwitchStore>(self.secondary()?.switch(asked.accept_loss).await?),
-            Ask::ReplaceStore(_) => reply::<ReplaceStore>(self.secondary()?.replace().await?),
+            Ask::GetStores(_) => reply::<GetStores>(self.secondary.status().await?),
+            Ask::SwitchStore(asked) => reply::<SwitchStore>(self.secondary.switch(asked.accept_loss).await?),
+            Ask::ReplaceStore(_) => reply::<ReplaceStore>(self.secondary.replace().await?),
             Ask::ListBrokenImages(asked) => {
                 self.raft.catch_up().await?;
                 let view = self.raft.view()?;
@@ -441,7 +431,7 @@ impl Operators {
             Ask::RetryCertificate(_) => {
                 reply::<RetryCertificate>(Decided { message: acme::retry_now(&*self.raft).await? })
             }
-            Ask::GetAddresses(_) => reply::<GetAddresses>(self.addresses.get().cloned().unwrap_or_default()),
+            Ask::GetAddresses(_) => reply::<GetAddresses>(self.addresses.clone()),
             Ask::GetProxy(_) => reply::<GetProxy>(self.proxy()?.status().await?),
             Ask::PurgeProxy(PurgeProxy { name }) => {
                 reply::<PurgeProxy>(self.proxy()?.purge(name.as_deref(), desk.request()).await?)
@@ -452,7 +442,7 @@ impl Operators {
                 Ok(Reply::Plan(Box::new(self.plan_policy(from, &desk, &text).await?)))
             }
             Ask::ApplyPolicy(ApplyPolicy { text, replaces, removes }) => reply::<ApplyPolicy>(
-                self.steward()?.apply_as(desk.actor(), &text, replaces, removes).await.map_err(refused)?,
+                self.steward()?.apply(desk.actor(), &text, replaces, removes).await.map_err(refused)?,
             ),
             Ask::TestAccess(asked) => reply::<TestAccess>(self.access.test(asked).await),
             Ask::CheckAccess(asked) => reply::<CheckAccess>(self.check_access(&desk, asked).await?),

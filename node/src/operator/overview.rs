@@ -87,7 +87,7 @@ impl Operators {
     async fn backups(&self) -> Result<Backups> {
         let (archive, stores) = tokio::join!(
             in_time(archive::status(&*self.raft, self.verifier.store())),
-            in_time(async { self.secondary()?.status().await }),
+            in_time(self.secondary.status()),
         );
         let failure = archive.as_ref().err().or(stores.as_ref().err()).map(|error| format!("{error:#}"));
         let restorable = archive.ok().and_then(|archive| archive.spans.iter().map(|span| Time(span.to.wall)).max());

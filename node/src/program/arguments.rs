@@ -135,8 +135,6 @@ pub(crate) enum Command {
     Dev {
         #[command(flatten)]
         options: dev::Options,
-        #[command(flatten)]
-        extras: dev::Extras,
     },
     /// Check whether the local node is ready; exits with 0 if it is, and 1 otherwise
     #[command(after_help = "flotilla ready")]

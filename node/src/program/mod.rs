@@ -28,8 +28,9 @@ const HARD_STOP_MAX: Duration = Duration::from_secs(10);
 /// light load keeps all the threads of the largest burst alive, and the allocator keeps a few MiB for each of them.
 const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_millis(100);
 
-/// Runs the program. `commit` is the one that git has named during its build, or empty.
-pub fn main(commit: &str) -> ExitCode {
+/// Runs the program. `commit` is the one that git has named during its build, or empty. `manual` is the directory `docs`.
+pub fn main(commit: &str, manual: &'static include_dir::Dir<'static>) -> ExitCode {
+    crate::web::manual::provide(manual);
     // Before the arguments are parsed: they may be those of any other program.
     if std::env::args_os().nth(1).is_some_and(|word| word == "entrypoint") {
         let program = arguments::program();
@@ -105,7 +106,7 @@ pub fn main(commit: &str) -> ExitCode {
             Ok(answer) => print(&answer),
             Err(error) => failed(&error),
         },
-        Command::Dev { options, extras } => match runtime.block_on(dev::run_with(options, extras)) {
+        Command::Dev { options } => match runtime.block_on(dev::run(options)) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => failed(&error),
         },
@@ -294,7 +295,7 @@ async fn run(config: config::Config, file: Option<config::Reloadable>) -> anyhow
     let mut hup = signal(SignalKind::hangup())?;
     let lifecycle = Lifecycle::new();
     let soft_stop_max = config.http.drain_timeout + HAND_OVER_MAX;
-    let node = node::run_with(config, file, lifecycle.clone());
+    let node = node::run(config, file, lifecycle.clone());
     tokio::pin!(node);
     loop {
         tokio::select! {

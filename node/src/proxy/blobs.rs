@@ -51,7 +51,7 @@ impl Proxy {
         match self.0.parts.registry.stat_blob(grant, digest).await {
             Ok(found) => return Ok(found.value.size),
             Err(registry::Error::BlobUnknown(_)) => {}
-            Err(error) if error.is_degraded_miss() => {}
+            Err(registry::Error::MissingWhileDegraded) => {}
             Err(error) => return Err(error.into()),
         }
         let look = || {
@@ -110,7 +110,7 @@ impl Proxy {
                 Ok(found) => return Ok(Blob::Stored(found)),
                 // A damaged blob is fetched again.
                 Err(registry::Error::BlobUnknown(_) | registry::Error::BlobDamaged(_)) => true,
-                Err(error) if error.is_degraded_miss() => false,
+                Err(registry::Error::MissingWhileDegraded) => false,
                 Err(error) => return Err(error.into()),
             };
             let key = (grant.repository().clone(), digest);

@@ -200,7 +200,7 @@ impl Proxy {
                 Ok(Some(Found { manifest, body: Some(body), degraded, is_stale: false, is_held: false, is_hit: true }))
             }
             Err(registry::Error::ManifestUnknown(_)) => Ok(None),
-            Err(error) if error.is_degraded_miss() => Ok(None),
+            Err(registry::Error::MissingWhileDegraded) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }

@@ -44,7 +44,7 @@ pub use nodes::Nodes;
 pub(crate) use pressure::PressureEviction;
 pub use resolved::Tagging;
 pub(crate) use start::prepare;
-pub use start::{check, open, run, upstreams};
+pub use start::{check, run, upstreams};
 pub use upstream::client_for;
 
 use crate::{

@@ -1,6 +1,6 @@
 //! Errors of the Raft part of a node.
 
-use crate::{frozen_text::released::node_removed, metadata};
+use crate::{frozen_text::node_removed, metadata};
 use std::{io, path::PathBuf, sync::Arc};
 
 /// Error that prevents the Raft part of a node from starting or running.

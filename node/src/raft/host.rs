@@ -25,7 +25,7 @@ use crate::{
     admission::Admission,
     clock::millis,
     config,
-    frozen_text::released::node_removed,
+    frozen_text::node_removed,
     problems::{Finding, Problems, kinds},
 };
 use flotilla_proto::{

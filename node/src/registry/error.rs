@@ -95,6 +95,9 @@ pub enum Error {
     /// The operator has not enabled deletes.
     #[error("deletes are disabled; an operator can set storage.delete.enabled")]
     DeletesDisabled,
+    /// There is no leader, and the last known state lacks the content. It may still exist.
+    #[error("the last known state lacks the content")]
+    MissingWhileDegraded,
     /// The metadata could not be read or changed.
     #[error("the metadata store failed")]
     Metadata(#[from] metadata::Error),

@@ -136,7 +136,7 @@ impl Registry {
         };
         let found = match self.find(read, find).await {
             // Podman and CRI-O ask for the signature of an image, and give up their pull after a 503.
-            Err(error) if error.is_degraded_miss() && self.has_subject(grant.repository(), reference)? => None,
+            Err(Error::MissingWhileDegraded) if self.has_subject(grant.repository(), reference)? => None,
             found => found?,
         };
         let found = found.ok_or_else(unknown)?;

@@ -50,7 +50,7 @@ pub use catalog::Page;
 pub(crate) use catalog::list_in_scope;
 pub(crate) use deletion::{Deletion, Initiator};
 pub use error::{Body, BodyError, Error};
-pub use manifests::{Condition, LayerUrls, Manifest, ManifestPut, NewManifest, StoredManifest};
+pub use manifests::{Condition, LayerUrls, Manifest, NewManifest, StoredManifest};
 pub(crate) use manifests::{foreign_layers, put_command};
 pub(crate) use pulls::Puller;
 pub use read::Served;

@@ -4,7 +4,6 @@
 use super::{Error, Inner, Registry};
 use crate::{
     auth::{Grant, Pull},
-    frozen_text::internal::DEGRADED_MISS,
     metadata::{self, View},
 };
 use flotilla_proto::wire::metadata as wire;
@@ -71,7 +70,7 @@ impl Registry {
         // Boxed, so that the futures of all other requests stay small.
         match Box::pin(self.await_state(read, began + settings.patience)).await? {
             None => look(None),
-            degraded => look(degraded)?.map(Some).ok_or_else(|| no_leader(DEGRADED_MISS)),
+            degraded => look(degraded)?.map(Some).ok_or(Error::MissingWhileDegraded),
         }
     }
 
@@ -96,13 +95,6 @@ impl Registry {
     /// True if the node serves without a leader. Leases need no renewal then, because replicated time stands still.
     pub(super) fn is_degraded(&self) -> bool {
         self.0.metadata.degraded().is_some()
-    }
-}
-
-impl Error {
-    /// True if a pull has failed only because the state without a leader lacks the content.
-    pub(crate) fn is_degraded_miss(&self) -> bool {
-        matches!(self, Self::Metadata(metadata::Error::NoQuorum(reason)) if reason == DEGRADED_MISS)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::Sites;
 use crate::{
-    frozen_text::released::LOST_HOME,
+    frozen_text::LOST_HOME,
     metadata::{
         View,
         state::sites::{applies_to, has_ended, is_home, is_own},

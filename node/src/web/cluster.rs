@@ -183,7 +183,7 @@ pub fn page(frame: &Frame, cluster: &Cluster) -> Markup {
         }
         @for problem in &cluster.problems {
             @let is_critical = problem.severity == Severity::Critical;
-            p.note.bad[is_critical].warn[!is_critical] { b { (problem.severity.as_str()) ": " } (sentences::message(&problem.text)) br; "Next step: " (sentences::message(&problem.next_step)) }
+            p.note.bad[is_critical].warn[!is_critical] { b { (problem.severity.as_str()) ": " } (sentences::message(frame, &problem.text)) br; "Next step: " (sentences::message(frame, &problem.next_step)) }
         }
         div.stack {
             div.three { @for member in &cluster.nodes { (node(member)) } }
@@ -205,7 +205,7 @@ pub fn page(frame: &Frame, cluster: &Cluster) -> Markup {
                 section.card {
                     h2 { "Garbage collection " span.tag.good[is_on].warn[!is_on] { (cluster.collection) } }
                     @if !is_on { p.text { (cluster.pause_reason) } }
-                    (periods(&cluster.queues))
+                    (periods(frame, &cluster.queues))
                 }
                 div.stack {
                     section.card { h2 { "Deleted in the last 24 hours" } p.text {
@@ -290,7 +290,7 @@ fn node(node: &Node) -> Markup {
 }
 
 /// The settings in force for deleted content. The API also has the lengths of the queues.
-fn periods(queues: &[Queue]) -> Markup {
+fn periods(frame: &Frame, queues: &[Queue]) -> Markup {
     let rows = [
         ("untagged", "Untagged images are moved to the trash"),
         ("trash_manifests", "Images are purged from the trash"),
@@ -299,7 +299,7 @@ fn periods(queues: &[Queue]) -> Markup {
     html! { ul.plain {
         @for (name, label) in rows {
             @if let Some(queue) = queues.iter().find(|queue| queue.name == name) {
-                li { div { b { (label) } small { (sentences::message(&queue.goes)) } } }
+                li { div { b { (label) } small { (sentences::message(frame, &queue.goes)) } } }
             }
         }
         li.soft { span { "Admins and auditors can see the size of each stage on the Storage page." } }

@@ -125,7 +125,7 @@ pub fn failure(frame: &Frame, title: &str, reasons: &[String], back: &str) -> Ma
         div.card.question {
             h1 { (title) }
             @for reason in reasons { p { (reason) } }
-            (super::slots::CONTACT)
+            (frame.contacts())
             p { a href=(frame.path(if back.is_empty() { frame.list_page() } else { back })) { "Back to " @if back.is_empty() { "repositories" } @else { (back) } } }
         }
     };

@@ -1,9 +1,10 @@
 //! Parts that all pages share.
 
 use super::{
-    assets, manual, slots,
-    words::{duration, short},
+    admin, assets, manual, overview,
+    words::{count, duration, short},
 };
+use crate::trust::report::is_link;
 use flotilla_proto::{browse::Named, metadata::QUOTA_WARNING_PERCENT};
 use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -46,6 +47,12 @@ pub struct Frame {
     pub obstacle: Option<&'static str>,
     /// Age of the content, if the cluster has no leader.
     pub stale: Option<Duration>,
+    /// Who helps with the namespace of this page.
+    pub namespace_contact: Option<String>,
+    /// Who helps with the registry.
+    pub registry_contact: Option<String>,
+    /// Number of the cluster's problems; `None` unless the reader is an admin or an auditor.
+    pub problems: Option<usize>,
 }
 
 impl Frame {
@@ -88,7 +95,7 @@ impl Frame {
                 a href={ (self.prefix) "/ui/" (manual::PATH) } { "Manual" }
                 @if self.has_api { a href={ (self.prefix) "/api/v1/openapi.json" } { "API" } }
                 @if let Some(obstacle) = self.obstacle { span { (obstacle) } }
-                (slots::CONTACT)
+                (self.contacts())
                 span { "Flotilla" }
             }
         };
@@ -118,6 +125,13 @@ impl Frame {
         }
     }
 
+    pub(super) fn contacts(&self) -> Markup {
+        html! {
+            @if let Some(contact) = &self.namespace_contact { span.contact { "Namespace contact: " (contact_link(contact)) } }
+            @if let Some(contact) = &self.registry_contact { span.contact { "Registry contact: " (contact_link(contact)) } }
+        }
+    }
+
     pub(super) fn brand(&self) -> Markup {
         html! { a.brand href=(self.path("")) aria-label="Flotilla" { svg aria-hidden="true" { use href="#fleet" {} } span { "Flotilla" } } }
     }
@@ -128,25 +142,27 @@ impl Frame {
         let is_findings = self.here.starts_with(super::findings::PATH);
         let is_namespaces = self.here.starts_with(super::namespace::PATH);
         let is_logins = self.here.starts_with(super::logins::PATH);
-        let is_overview = self.here.starts_with(super::overview::PATH);
-        let is_elsewhere = [super::admin::PATH, super::own_access::PATH].iter().any(|path| self.here.starts_with(path));
+        let is_overview = self.here.starts_with(overview::PATH);
+        let is_elsewhere = [admin::PATH, super::own_access::PATH].iter().any(|path| self.here.starts_with(path));
         let is_repositories =
             ![is_cluster, is_robots, is_findings, is_namespaces, is_logins, is_overview, is_elsewhere].contains(&true);
         html! {
             header {
                 a.btn.main.skip href="#content" { "Skip to content" }
-                (slots::PROBLEMS)
+                @if let Some(problems @ 1..) = self.problems {
+                    a.sign.bad href=(self.path(overview::PATH)) { "The cluster has " (count(problems as u64, "problem")) }
+                }
                 div {
                     (self.brand())
                     nav.tabs aria-label="Main" {
-                        @if self.has_namespaces { (tab("Overview", &self.path(super::overview::PATH), is_overview)) }
+                        @if self.has_namespaces { (tab("Overview", &self.path(overview::PATH), is_overview)) }
                         (tab("Repositories", &self.path(self.list_page()), is_repositories))
                         @if self.has_namespaces { (tab("Namespaces", &self.path(super::namespace::PATH), is_namespaces)) }
                         (tab("Vulnerabilities", &self.path(super::findings::PATH), is_findings))
                         @if self.has_logins { (tab("Logins", &self.path(super::logins::PATH), is_logins)) }
                         @if self.manages { (tab("Robots", &self.path(super::robots::PATH), is_robots)) }
                         @if self.observes { (tab("Cluster", &self.path("-/cluster"), is_cluster)) }
-                        (slots::ADMIN_TAB)
+                        @if self.problems.is_some() { (tab("Admin", &self.path(admin::PATH), self.here.starts_with(admin::PATH))) }
                     }
                     form.find role="search" action=(self.path("")) data-results="main" {
                         svg.i aria-hidden="true" { use href="#search" {} }
@@ -221,9 +237,14 @@ pub(super) fn tab(text: impl Render, path: &str, is_current: bool) -> Markup {
     html! { a href=(path) aria-current=[is_current.then_some("page")] { (text) } }
 }
 
+/// A contact, as a link if it is a URL.
+pub(super) fn contact_link(contact: &str) -> Markup {
+    html! { @if is_link(contact) { a href=(contact) rel="noreferrer nofollow" { (contact) } } @else { (contact) } }
+}
+
 /// The reason why a form had no effect.
-pub(super) fn alert(failure: Option<&str>) -> Markup {
-    html! { @if let Some(failure) = failure { p.note.bad role="alert" { "The change failed: " (super::sentences::message(failure)) "." } } }
+pub(super) fn alert(frame: &Frame, failure: Option<&str>) -> Markup {
+    html! { @if let Some(failure) = failure { p.note.bad role="alert" { "The change failed: " (super::sentences::message(frame, failure)) "." } } }
 }
 
 /// The warning about a quota that is nearly used up.

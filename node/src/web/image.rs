@@ -45,7 +45,7 @@ pub fn page(frame: &Frame, image: &Image) -> Markup {
                 (tab(text, &format!("?platform={}", platform.digest), is_shown))
             } }
         }
-        @if let Some(state) = &image.state { (trust::notice(state)) }
+        @if let Some(state) = &image.state { (trust::notice(frame, state)) }
         div.two {
             div.stack {
                 @if let Some(known) = &image.trust { (trust::scan(frame, known, platform, &findings::report_page(name, digest))) }

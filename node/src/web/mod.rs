@@ -33,11 +33,9 @@ pub(crate) mod repository;
 pub mod robots;
 pub(crate) mod sample_history;
 pub(crate) mod sentences;
-mod slots;
 pub mod trust;
 mod words;
 
 pub use answer::Answer;
 pub use frame::Frame;
 pub use maud::Markup;
-pub(crate) use slots::Slots;

@@ -63,7 +63,7 @@ fn health(frame: &Frame, Health { status, backups, replication }: &Health) -> Ma
         @for problem in &status.problems {
             @let is_critical = problem.severity == Severity::Critical;
             p.note.bad[is_critical].warn[!is_critical] {
-                b { (sentences::message(&sentence(&problem.text))) } br; "Next step: " (sentences::message(&problem.next_step))
+                b { (sentences::message(frame, &sentence(&problem.text))) } br; "Next step: " (sentences::message(frame, &problem.next_step))
             }
         }
         @if let Some(failure) = &backups.failure { p.note.warn { "Backup status is unavailable: " (failure) } }

@@ -1,6 +1,6 @@
 //! The page with the reader's own groups and rights.
 
-use super::{Frame, slots, words::number};
+use super::{Frame, frame::contact_link, words::number};
 use flotilla_client::text::visible;
 use flotilla_proto::admin::own_access::OwnAccess;
 use maud::{Markup, html};
@@ -27,7 +27,7 @@ pub(crate) fn page(frame: &Frame, access: &OwnAccess, has_password: bool) -> Mar
                 @for entry in &access.rights { li { div {
                     code { (entry.repositories) } @for right in &entry.rights { " " span.tag { (right) } }
                     small { "Granted by " (visible(&entry.source)) }
-                    @if let Some(contact) = &entry.contact { small { "Contact: " (slots::address(contact)) } }
+                    @if let Some(contact) = &entry.contact { small { "Contact: " (contact_link(contact)) } }
                 } } }
                 @if access.rights.is_empty() { li { "You do not have access to any repository." } }
                 @if access.more > 0 { li.soft { "and " (number(access.more as u64)) " more" } }

@@ -1,7 +1,7 @@
 //! The plan of a policy or of a namespace's document.
 
 use super::{
-    sentences,
+    Frame, sentences,
     words::{ago, count, short, size, until},
 };
 use crate::{
@@ -15,9 +15,9 @@ use maud::{Markup, html};
 const SHOWN_MAX: usize = 200;
 
 /// It belongs into the form that applies the plan, because it has the field that confirms the removals.
-pub(super) fn effects(plan: &DocumentPlan) -> Markup {
+pub(super) fn effects(frame: &Frame, plan: &DocumentPlan) -> Markup {
     html! {
-        (changes(&plan.changes, &plan.warnings))
+        (changes(frame, &plan.changes, &plan.warnings))
         @if let Some(removals) = &plan.removals { (removed(removals)) }
         @if let Some(blocks) = &plan.blocks {
             section.card {
@@ -28,9 +28,9 @@ pub(super) fn effects(plan: &DocumentPlan) -> Markup {
     }
 }
 
-pub(super) fn changes(changes: &[Change], warnings: &[Warning]) -> Markup {
+pub(super) fn changes(frame: &Frame, changes: &[Change], warnings: &[Warning]) -> Markup {
     html! {
-        @for warning in warnings { p.note.warn { (sentences::message(&warning.to_string())) } }
+        @for warning in warnings { p.note.warn { (sentences::message(frame, &warning.to_string())) } }
         section.card { h2 { "Changes" } ul.plain {
             @for change in changes { li { span { (sentences::change(change)) } } }
             @if changes.is_empty() { li { "No changes." } }

@@ -35,7 +35,7 @@ pub(crate) fn about(
         }
         @if frame.pushes || typed.is_some() {
             form.text method="post" action=(frame.path(&page)) {
-                (alert(failure))
+                (alert(frame, failure))
                 details open[typed.is_some()] {
                     summary { "Edit description" }
                     input type="hidden" name="version" value=(description.version);
@@ -69,7 +69,7 @@ fn question(frame: &Frame, title: &str, action: &str, back: &str, fields: &Marku
 pub(crate) fn deletion(frame: &Frame, repository: &Repository, runs: bool, failure: Option<&str>) -> Markup {
     let name = &repository.name;
     let fields = html! {
-        (alert(failure))
+        (alert(frame, failure))
         @if runs { p.note.bad { "Images from this repository are running. New containers may fail to start." } }
         p { "The repository (" (count(repository.tags, "tag")) ", " (size(repository.size)) ") is moved to the trash. Pulls fail immediately." }
         label { "Type the repository name to confirm" input type="text" name="name" autocomplete="off" spellcheck="false" required; }
@@ -111,7 +111,7 @@ pub(crate) struct NewTag {
 pub(crate) fn tag(frame: &Frame, typed: &NewTag, failure: Option<&str>) -> Markup {
     let NewTag { source, digest, repository, tag, replace, warning } = typed;
     let fields = html! {
-        (alert(failure))
+        (alert(frame, failure))
         @if let Some(warning) = warning {
             p.note.bad role="alert" { (sentence(warning)) }
             input type="hidden" name="confirmed" value={ (repository) ":" (tag) };

@@ -19,13 +19,9 @@ const RIGHTS_OF_TEAMS: usize = 3;
 /// Number of warnings about expiring secrets that a page shows.
 const WARNINGS_MAX: usize = 10;
 
-/// The reader's robots, and the form for a new one. `typed` and `failure` are from the last attempt.
-pub fn page(frame: &Frame, list: &Robots, managed: &[String], typed: &CreateRobot, failure: Option<&str>) -> Markup {
-    page_with_warnings(frame, list, managed, typed, failure, &[])
-}
-
-/// The same with warnings about secrets that expire.
-pub(crate) fn page_with_warnings(
+/// The reader's robots, and the form for a new one. `typed` and `failure` are from the last attempt, and `expiring` has the
+/// warnings about secrets.
+pub(crate) fn page(
     frame: &Frame,
     list: &Robots,
     managed: &[String],
@@ -81,7 +77,7 @@ pub(crate) fn edited(frame: &Frame, name: &str, warnings: &[String]) -> Markup {
     let content = html! {
         div.card.question {
             h1 { (title) }
-            @for warning in warnings { p.note.warn { (super::sentences::message(warning)) } }
+            @for warning in warnings { p.note.warn { (super::sentences::message(frame, warning)) } }
             p { a href=(frame.path(PATH)) { "Back to robot accounts" } }
         }
     };
@@ -203,12 +199,7 @@ fn question(frame: &Frame, title: &str, (action, button): (&str, &str), name: &s
 }
 
 /// Shows a new secret, for the only time.
-pub fn secret(frame: &Frame, credentials: &Credentials) -> Markup {
-    secret_with_warnings(frame, credentials, &[])
-}
-
-/// The same with warnings about the robot's patterns.
-pub(crate) fn secret_with_warnings(frame: &Frame, credentials: &Credentials, warnings: &[String]) -> Markup {
+pub(crate) fn secret(frame: &Frame, credentials: &Credentials, warnings: &[String]) -> Markup {
     let Credentials { robot, secret, warning } = credentials;
     let title = format!("Secret for {}", robot.name);
     let content = html! {
@@ -219,7 +210,7 @@ pub(crate) fn secret_with_warnings(frame: &Frame, credentials: &Credentials, war
             p { "Use it as the password for:" }
             (command(&format!("docker login -u {} {}", shell_word(&robot.name), shell_word(&frame.host))))
             @if let Some(end) = robot.expires { p.soft { "The secret expires in " (until(end)) "." } }
-            @for warning in warning.iter().chain(warnings) { p.note.warn { (super::sentences::message(warning)) } }
+            @for warning in warning.iter().chain(warnings) { p.note.warn { (super::sentences::message(frame, warning)) } }
             p { a href=(frame.path(PATH)) { "Back to robot accounts" } }
         }
     };

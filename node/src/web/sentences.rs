@@ -1,5 +1,6 @@
 //! Rules, changes and obstacles in the words of the web UI.
 
+use super::Frame;
 use crate::{
     auth::{
         Obstacle,
@@ -24,9 +25,9 @@ pub(super) fn item(item: &Item) -> Markup {
 }
 
 /// A message, with its parts in backticks as code, and with links to the manual.
-pub(super) fn message(text: &str) -> Markup {
+pub(super) fn message(frame: &Frame, text: &str) -> Markup {
     html! { @for (position, part) in visible(text).split('`').enumerate() {
-        @if position % 2 == 1 { code { (part) } } @else { (super::manual::with_links(part)) }
+        @if position % 2 == 1 { code { (part) } } @else { (super::manual::with_links(frame, part)) }
     } }
 }
 

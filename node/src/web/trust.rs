@@ -50,13 +50,13 @@ pub(super) fn marks(state: &ImageState) -> Markup {
 }
 
 /// The reason why an image is not simply served.
-pub(super) fn notice(state: &ImageState) -> Markup {
+pub(super) fn notice(frame: &Frame, state: &ImageState) -> Markup {
     let reason = state.reason.as_deref().unwrap_or_default();
     match state.pull {
         Admission::Served => html! {},
         Admission::Warned => html! { p.note.warn { "Pulls trigger a warning from " (reason) } },
         Admission::Unknown => html! { p.note.warn { "Pulls may fail: " (reason) } },
-        Admission::Blocked => html! { p.note.bad { "New pulls are blocked by " (reason) (super::slots::CONTACT) } },
+        Admission::Blocked => html! { p.note.bad { "New pulls are blocked by " (reason) (frame.contacts()) } },
     }
 }
 

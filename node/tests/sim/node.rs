@@ -153,8 +153,7 @@ impl Node {
         }
         let (lifecycle, mut registry) = (Lifecycle::new(), Registry::default());
         let raft =
-            RaftStore::start_with(&self.config, &lifecycle, &mut registry, self.options(&world), Default::default())
-                .await?;
+            RaftStore::start(&self.config, &lifecycle, &mut registry, self.options(&world), Default::default()).await?;
         let clients = join_all((0..CLIENTS).map(|_| client::run(world.clone(), raft.clone())));
         let clients = join(clients, client::keep_reading(world.clone(), raft.clone()));
         tokio::select! {

@@ -33,9 +33,6 @@ mod client_secrets;
 #[path = "../../../node/src/config/mod.rs"]
 #[expect(dead_code, unused_imports, reason = "it also exports items for the rest of the server")]
 pub mod config;
-#[path = "../../../node/src/frozen_text.rs"]
-#[expect(dead_code, reason = "the configuration uses only some of the texts")]
-mod frozen_text;
 #[path = "../../../node/src/stateless/checksum.rs"]
 mod node_checksum;
 /// Under test: `node/src/http/v2/endpoint.rs`.

@@ -1,6 +1,7 @@
 //! `flotillactl account`: shows and blocks the accounts of people, and releases their names.
 
-use super::{Obstacle, Steward, StewardError, source_of};
+use super::{Steward, source_of};
+use crate::auth::Obstacle;
 use crate::{
     auth::{
         NotVerified, People,
@@ -59,7 +60,7 @@ impl Steward<'_> {
     }
 
     /// The account with this name or id.
-    pub(crate) async fn account(&self, name: &str) -> Result<Details, StewardError> {
+    pub(crate) async fn account(&self, name: &str) -> Result<Details, Error> {
         let account = self.find(name).await?;
         let is_in_file = self.access.is_in_file(&account.key).await;
         let view = self.records.metadata.view()?;
@@ -95,15 +96,15 @@ impl Steward<'_> {
         Ok(details)
     }
 
-    pub(crate) async fn block(&self, asked: BlockAccount) -> Result<Details, StewardError> {
+    pub(crate) async fn block(&self, asked: BlockAccount) -> Result<Details, Error> {
         self.records.view().await?;
         if asked.reason.len() > TEXT_BYTES_MAX {
-            return Err(Error::Invalid(format!("the reason has more than {TEXT_BYTES_MAX} bytes")).into());
+            return Err(Error::Invalid(format!("the reason has more than {TEXT_BYTES_MAX} bytes")));
         }
         let name = self.normal_name(&asked.account);
         let key = match self.find(&name).await {
             Ok(account) => account.key,
-            Err(StewardError::Obstacle(Obstacle::UnknownAccount { hint })) if self.could_log_in(&name) => {
+            Err(Error::Obstacle(Obstacle::UnknownAccount { hint })) if self.could_log_in(&name) => {
                 if asked.force {
                     name
                 } else if self.is_from_directory(&name) {
@@ -121,7 +122,7 @@ impl Steward<'_> {
     }
 
     /// Returns the key of the new account. With an id, its block follows a rename.
-    async fn register_from_directory(&self, name: &str) -> Result<String, StewardError> {
+    async fn register_from_directory(&self, name: &str) -> Result<String, Error> {
         let found = self.access.people().find_user(name).await;
         let found = found.unwrap_or_else(|error| Err(format!("the directory cannot be asked: {error:#}")));
         let person = found.map_err(|reason| Obstacle::UnknownDirectoryUserToBlock { reason })?;
@@ -131,7 +132,7 @@ impl Steward<'_> {
     }
 
     /// Revokes the secrets that a blocked person has received, either `at_once` or after their grace period.
-    pub(super) async fn end_secrets(&self, key: &str, at_once: bool) -> Result<(), StewardError> {
+    pub(super) async fn end_secrets(&self, key: &str, at_once: bool) -> Result<(), Error> {
         if !at_once {
             self.robots.follow_leavers(self.access).await?;
             return Ok(());
@@ -150,12 +151,12 @@ impl Steward<'_> {
         Ok(())
     }
 
-    pub(crate) async fn unblock(&self, name: &str) -> Result<Details, StewardError> {
+    pub(crate) async fn unblock(&self, name: &str) -> Result<Details, Error> {
         let Account { key, record } = self.find(name).await?;
         // That block is all that keeps an old line of a password file from working.
         if super::users::is_removed(&record) {
             let next = format!("to use the name again, run `flotillactl account release {}`", shell_word(&key));
-            return Err(Error::Conflict(format!("the local user {key} was removed: {next}")).into());
+            return Err(Error::Conflict(format!("the local user {key} was removed: {next}")));
         }
         self.records.change(wire::BlockAccount { account: key.clone(), block: None }).await?;
         self.robots.follow_leavers(self.access).await?;
@@ -163,7 +164,7 @@ impl Steward<'_> {
     }
 
     /// Releases a name, or those of a source. Returns their number.
-    pub(crate) async fn release(&self, name: &str) -> Result<u64, StewardError> {
+    pub(crate) async fn release(&self, name: &str) -> Result<u64, Error> {
         let name = self.normal_name(name);
         let names = match name.strip_suffix(":*").map(str::to_owned) {
             Some(source) => {
@@ -175,12 +176,11 @@ impl Steward<'_> {
                 if self.records.metadata.view()?.local_user(&name)?.is_some() {
                     return Err(Error::Conflict(format!(
                         "{name} is a local user: run `flotillactl user remove` first"
-                    ))
-                    .into());
+                    )));
                 }
                 if self.access.is_in_file(&name).await {
                     let next = "remove the line first; if it belongs to the successor already, use `account unblock`";
-                    return Err(Error::Conflict(format!("the password file still has {name}: {next}")).into());
+                    return Err(Error::Conflict(format!("the password file still has {name}: {next}")));
                 }
                 let names = if account.id() == Some(&name) { account.record.names } else { vec![name] };
                 for name in &names {
@@ -219,7 +219,7 @@ impl Steward<'_> {
     }
 
     /// A user of the password file needs no record, and neither does somebody who is only known by what they have left behind.
-    pub(super) async fn find(&self, name: &str) -> Result<Account, StewardError> {
+    pub(super) async fn find(&self, name: &str) -> Result<Account, Error> {
         let name = self.normal_name(name);
         let is_in_file = self.access.is_in_file(&name).await;
         let view = self.records.view().await?;
@@ -243,7 +243,7 @@ impl Steward<'_> {
             Some(_) => return Err(Obstacle::UnknownAccount { hint: String::new() }.into()),
             None => return Err(Obstacle::UnknownAccount { hint: self.prefix_advice() }.into()),
         };
-        Err(Error::Unknown(reason).into())
+        Err(Error::Unknown(reason))
     }
 }
 

@@ -1,9 +1,10 @@
 //! Reads, plans and applies the document of a namespace.
 
 use super::{
-    Obstacle, Steward, StewardError, WARNINGS_MAX, compare,
+    Steward, WARNINGS_MAX, compare,
     warnings::{about_patterns, loss},
 };
+use crate::auth::Obstacle;
 use crate::{
     auth::{
         Caller,
@@ -141,7 +142,7 @@ impl Steward<'_> {
         asked: ApplyNamespace,
         actor: Option<wire::Actor>,
         author: Author<'_>,
-    ) -> Result<Plan, StewardError> {
+    ) -> Result<Plan, Error> {
         let ApplyNamespace { namespace: name, text, replaces, removes } = asked;
         let Planned { plan, record, policy_version } = self.plan_namespace(&name, &text, author).await?;
         let late = || {
@@ -153,7 +154,7 @@ impl Steward<'_> {
             return Err(late().into());
         }
         if let Some(Mistake { place, problem, fix }) = plan.mistakes.first() {
-            return Err(Error::Invalid(format!("{place}: {problem}; {fix}")).into());
+            return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
         }
         let Some(record) = record.filter(|_| plan.is_new) else {
             self.records.await_backup().await?;

@@ -6,9 +6,10 @@
 mod robots;
 
 use super::{
-    Obstacle, Steward, StewardError,
+    Steward,
     namespaces::{ensure_room_for_document, exists, quota, required_policy, summarize},
 };
+use crate::auth::Obstacle;
 use crate::{
     auth::{
         confirmation::retention,
@@ -132,7 +133,7 @@ impl Steward<'_> {
         &self,
         namespace: &str,
         change: OwnershipChange,
-    ) -> Result<OwnershipPlan, StewardError> {
+    ) -> Result<OwnershipPlan, Error> {
         self.records.view().await?;
         self.records.ensure_users_may_change_access()?;
 
@@ -214,7 +215,7 @@ impl Steward<'_> {
     }
 }
 
-fn plan(view: &View, namespace: &str, change: &OwnershipChange) -> Result<OwnershipPlan, StewardError> {
+fn plan(view: &View, namespace: &str, change: &OwnershipChange) -> Result<OwnershipPlan, Error> {
     let policy = required_policy(view)?;
     let in_force = view.document(namespace)?;
     let next = change.next_document(namespace, &in_force, view.cluster()?.wall);

@@ -3,7 +3,7 @@
 //! A local user wins over every other source of the same login name, and gets all that the policy gives to that name. So a name
 //! that somebody else may have is refused ([`TakenNames`]). Added and imported users pass the same check.
 
-use super::{Steward, StewardError};
+use super::Steward;
 use crate::{
     auth::{
         harbor_hash::HarborHash,
@@ -161,7 +161,7 @@ impl Steward<'_> {
         Ok(UserCredentials { user: described, password: is_generated.then_some(password), warning })
     }
 
-    pub(crate) async fn remove_user(&self, request: RemoveUser) -> Result<Details, StewardError> {
+    pub(crate) async fn remove_user(&self, request: RemoveUser) -> Result<Details, Error> {
         let RemoveUser { name, ends_secrets, .. } = request;
         let users = self.local_users().await?;
         let expected_hash = self.existing_user(&name)?.password_hash;

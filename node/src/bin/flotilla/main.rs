@@ -9,6 +9,5 @@ static MANUAL: include_dir::Dir<'_> = include_dir::include_dir!("$CARGO_MANIFEST
 pub(crate) fn main() -> std::process::ExitCode {
     // Cargo compiles a crate that asks git again after each commit, so the library must not ask.
     let commit: &str = git_version::git_version!(args = ["--always", "--abbrev=7", "--exclude=*"], fallback = "");
-    flotilla_node::web::manual::provide(&MANUAL);
-    flotilla_node::program::main(commit)
+    flotilla_node::program::main(commit, &MANUAL)
 }

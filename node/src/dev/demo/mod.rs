@@ -6,7 +6,7 @@
 mod images;
 
 use super::{
-    Extras,
+    Options,
     files::{Node, write_whole},
 };
 use crate::clock;
@@ -30,13 +30,7 @@ use images::{Pusher, SampleRepository};
 use rcgen::KeyPair;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::{
-    collections::BTreeMap,
-    fs,
-    net::SocketAddr,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{collections::BTreeMap, fs, net::SocketAddr, path::PathBuf, time::Duration};
 
 const USERS: [&str; 4] = ["admin", "owner", "developer", "leaver"];
 pub(super) const PASSWORD: &str = "demo";
@@ -78,14 +72,15 @@ pub(super) struct Robots {
 
 impl Demo {
     /// `None` unless a demo is asked for, or the directory has one. Without its users, its policy would lock everybody out.
-    pub(super) fn open(data: &Path, extras: &Extras, listen: SocketAddr) -> Result<Option<Self>> {
+    pub(super) fn open(options: &Options, listen: SocketAddr) -> Result<Option<Self>> {
+        let data = &options.data;
         let folder = std::path::absolute(data)?.join("demo");
         let users = folder.join("htpasswd");
-        if !extras.demo && !users.exists() {
+        if !options.demo && !users.exists() {
             return Ok(None);
         }
         ensure!(
-            listen.ip().is_loopback() || extras.expose_demo,
+            listen.ip().is_loopback() || options.expose_demo,
             "everybody knows the passwords of the demo, so it listens only on this machine: add --expose-demo to use {listen}"
         );
 

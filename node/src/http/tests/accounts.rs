@@ -93,7 +93,7 @@ impl Stage {
 
     pub(super) async fn apply(&self, text: &str) {
         let steward = self.cluster.access.steward().unwrap();
-        steward.apply(text, steward.policy().await.unwrap().version, None).await.unwrap();
+        steward.apply(None, text, steward.policy().await.unwrap().version, None).await.unwrap();
     }
 
     /// Returns the secret.

@@ -191,7 +191,7 @@ where
     let names = proxy.as_ref().map(|proxy| proxy.names().clone());
     let registry = registry(cluster, names);
     let setup = Setup::new(registry.clone(), cluster.readiness.subscribe(), metrics);
-    let front = Front::new(Setup { proxy, ..setup });
+    let front = super::front_of(Setup { proxy, ..setup });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let handler = move |request| handle(front.clone(), request);

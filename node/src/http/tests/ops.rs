@@ -19,7 +19,7 @@ async fn beside_with(cluster: &mut Cluster, settings: Settings, change: impl FnO
     let metrics = Metrics::new(&mut prometheus_client::registry::Registry::default());
     let mut setup = Setup::new(registry, cluster.readiness.subscribe(), metrics);
     change(&mut setup);
-    let front = Front::new(setup);
+    let front = super::front_of(setup);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     cluster.nodes.insert(0, listener.local_addr().unwrap());
     let handler = move |request| front.clone().handle(request);

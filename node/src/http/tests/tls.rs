@@ -40,8 +40,12 @@ async fn secured(settings: impl FnOnce(HttpTls) -> HttpTls) -> Secure {
     std::fs::write(&key, signed.signing_key.serialize_pem()).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(signed.cert.der().clone()).unwrap();
-    let reloader =
-        Reloader::open(settings(config(certificate, key, TlsVersion::Tls12)), tls::Metrics::default()).unwrap();
+    let reloader = Reloader::open(
+        settings(config(certificate, key, TlsVersion::Tls12)),
+        Default::default(),
+        tls::Metrics::default(),
+    )
+    .unwrap();
     serving(reloader.acceptor(), roots).await
 }
 
@@ -54,7 +58,7 @@ pub(super) async fn serving(acceptor: Acceptor, roots: rustls::RootCertStore) ->
     let metrics = Metrics::new(&mut prometheus_client::registry::Registry::default());
     let http = crate::config::from_yaml("{storage: filesystem, http: {relativeurls: false}}", []).unwrap().config.http;
     let setup = Setup::new(registry, cluster.readiness.subscribe(), metrics);
-    let front = Front::new(Setup { origins: crate::http::Origins::from(&http), ..setup });
+    let front = super::front_of(Setup { origins: crate::http::Origins::from(&http), ..setup });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     cluster.nodes.push(listener.local_addr().unwrap());
     let settings = Listener { tls: Some(acceptor), ..Listener::default() };

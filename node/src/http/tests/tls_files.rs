@@ -37,7 +37,8 @@ impl Files {
     /// Error message for a pair of files; empty if the files are valid.
     fn mistake(&self, certificate: &str, key: &str) -> String {
         let (certificate, key) = (self.write("certificate", certificate), self.write("key", key));
-        let opened = Reloader::open(config(certificate, key, TlsVersion::Tls12), Metrics::default());
+        let opened =
+            Reloader::open(config(certificate, key, TlsVersion::Tls12), Default::default(), Metrics::default());
         opened.map_or_else(|error| format!("{error:#}"), |_| String::new())
     }
 }
@@ -128,7 +129,7 @@ fn what_is_wrong_with_the_files_is_said_in_words_and_shows_nothing_of_a_key() {
         }
     }
     let missing = config("/nowhere/c.pem".into(), "/nowhere/k.pem".into(), TlsVersion::Tls12);
-    let said = format!("{:#}", Reloader::open(missing, Metrics::default()).err().unwrap());
+    let said = format!("{:#}", Reloader::open(missing, Default::default(), Metrics::default()).err().unwrap());
     assert!(said.starts_with("/nowhere/c.pem: "), "{said}");
 }
 
@@ -213,7 +214,7 @@ async fn clients_are_let_in_by_their_certificates() {
     let [own, friends, strangers] = ["own", "friends", "strangers"].map(Authority::new);
     for required in [true, false] {
         let tls = own.server(&files, &[&own, &friends], required);
-        let reloader = Reloader::open(tls, Metrics::default()).unwrap();
+        let reloader = Reloader::open(tls, Default::default(), Metrics::default()).unwrap();
         let secure = serving(reloader.acceptor(), own.roots()).await;
         for (shown, admitted) in [
             (None, !required),
@@ -233,7 +234,8 @@ async fn clients_are_let_in_by_their_certificates() {
 async fn authorities_of_clients_are_read_again() {
     let files = Files::new();
     let [own, friends] = ["own", "friends"].map(Authority::new);
-    let mut reloader = Reloader::open(own.server(&files, &[&own], true), Metrics::default()).unwrap();
+    let mut reloader =
+        Reloader::open(own.server(&files, &[&own], true), Default::default(), Metrics::default()).unwrap();
     let secure = serving(reloader.acceptor(), own.roots()).await;
     assert!(asked(&secure, own.roots(), Some(friends.sign("a"))).await.is_none());
     files.write("ca0.pem", &friends.0.pem());
@@ -249,7 +251,7 @@ async fn only_the_chosen_suites_are_spoken() {
     let chosen =
         |suites: &[u16]| HttpTls { suites: Some(suites.to_vec()), clients: None, ..own.server(&files, &[], false) };
     let spoken = async |tls: HttpTls, version| {
-        let reloader = Reloader::open(tls, Metrics::default()).unwrap();
+        let reloader = Reloader::open(tls, Default::default(), Metrics::default()).unwrap();
         let secure = serving(reloader.acceptor(), own.roots()).await;
         let client = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_protocol_versions(&[version])

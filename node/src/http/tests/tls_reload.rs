@@ -47,7 +47,8 @@ impl Renewed {
         place(dir.path(), &first);
         let mut figures = prometheus_client::registry::Registry::default();
         let tls = config(dir.path().join("tls.crt"), dir.path().join("tls.key"), TlsVersion::Tls12);
-        let reloader = Reloader::open(tls, Metrics::new(&mut figures, "flotilla_http_tls")).unwrap();
+        let reloader =
+            Reloader::open(tls, Default::default(), Metrics::new(&mut figures, "flotilla_http_tls")).unwrap();
         let mut roots = rustls::RootCertStore::empty();
         roots.add(authority.der().clone()).unwrap();
         let secure = serving(reloader.acceptor(), roots).await;

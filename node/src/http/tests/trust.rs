@@ -251,5 +251,8 @@ async fn mistakes_are_named_and_a_policy_survives_being_written_anew() {
             {"repositories": "a", "finding": "CVE-1", "until": "2030-01-01", "reason": "it's \"fine\": {}"}]});
     site.stage.apply(&all.to_string()).await;
     let written = site.stage.cluster.access.steward().unwrap().policy().await.unwrap().text;
-    assert_eq!(crate::auth::trust_rules(&written).unwrap(), crate::auth::trust_rules(&all.to_string()).unwrap());
+    assert_eq!(
+        crate::auth::document::trust_rules(&written).unwrap(),
+        crate::auth::document::trust_rules(&all.to_string()).unwrap()
+    );
 }

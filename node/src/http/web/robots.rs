@@ -94,7 +94,7 @@ impl Call<'_> {
             match self.change_robot(caller, change, AUTH).await {
                 Ok(Some(given)) => {
                     let warnings = self.check_patterns(caller, &typed.allow).await;
-                    return Ok(html(StatusCode::OK, robots::secret_with_warnings(frame, &given, &warnings)));
+                    return Ok(html(StatusCode::OK, robots::secret(frame, &given, &warnings)));
                 }
                 Ok(None) => return Ok(see_other(&frame.path(robots::PATH))),
                 Err(Error::NotVerified(NotVerified::Ended(reason))) => return Ok(self.sign_in_again(frame, reason)),
@@ -104,7 +104,7 @@ impl Call<'_> {
         let typed = if action == RobotAction::All { typed } else { CreateRobot::default() };
         let (list, message) = (all.list(&manager).await?, failure.as_ref().map(|failure| failure.message.as_str()));
         let expiring = all.expiring(&manager).await?;
-        let page = robots::page_with_warnings(frame, &list, &manager.patterns(), &typed, message, &expiring);
+        let page = robots::page(frame, &list, &manager.patterns(), &typed, message, &expiring);
         Ok(html(failure.map_or(StatusCode::OK, |failure| failure.status), page))
     }
 

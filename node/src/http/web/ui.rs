@@ -20,10 +20,7 @@ use crate::{
     },
     metadata::backup,
     registry,
-    web::{
-        Frame, Slots, admin::Section, assets, confirmation, forms, logins, manual, overview, own_access, password,
-        robots,
-    },
+    web::{Frame, admin::Section, assets, confirmation, forms, logins, manual, overview, own_access, password, robots},
 };
 use flotilla_proto::{
     admin::{namespaces::namespace_of, overview::GetOverview, own_access::GetOwnAccess},
@@ -71,15 +68,14 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
         here,
         has_users: call.has_users(),
         has_api: call.web.api.is_enabled(),
+        registry_contact: call.front.access().policy().contact().map(str::to_owned),
         ..Frame::default()
     };
-    let contact_of_registry = call.front.access().policy().contact().map(str::to_owned);
-    let mut visit = Visit { call, is_post, frame, slots: Slots { contact_of_registry, ..Slots::default() } };
-    let mut response = match backup::fail_if_missing(visit.answer(path, target)).await {
+    let mut visit = Visit { call, is_post, frame };
+    let response = match backup::fail_if_missing(visit.answer(path, target)).await {
         Ok(response) => response,
         Err(error) => visit.fail(&error, repository.as_ref()).await,
     };
-    visit.fill_slots(&mut response);
 
     // The browser signs out whatever fails here.
     let signs_out = path == SIGN_OUT && is_post && call.is_from_our_page() == Some(true);
@@ -119,7 +115,6 @@ struct Visit<'a> {
     call: &'a Call<'a>,
     is_post: bool,
     frame: Frame,
-    slots: Slots,
 }
 
 impl Visit<'_> {
@@ -161,7 +156,7 @@ impl Visit<'_> {
         self.frame.manages = policy.manages(&caller) || policy.role(&caller) == Role::Admin;
         self.frame.has_namespaces = has_role || policy.scope_of(&caller, Right::Own).is_some();
         if has_role && let Some(operators) = call.front.operators() {
-            self.slots.problems = Some(operators.known_problems().await.len());
+            self.frame.problems = Some(operators.known_problems().await.len());
         }
 
         let is_first_page = path.is_empty() && call.head.uri.query().is_none() && policy.role(&caller) == Role::Admin;
@@ -182,7 +177,7 @@ impl Visit<'_> {
         call.front.enter(call.head, &caller, target.repository()).await?;
         self.frame.stale = if let Target::Read(Read::Cluster) = target { fresh.unwrap_or_default() } else { fresh? };
         if let Some(name) = target.repository() {
-            self.slots.contact_of_namespace = policy.contact_of(&caller, name).map(str::to_owned);
+            self.frame.namespace_contact = policy.contact_of(&caller, name).map(str::to_owned);
             self.check_deletes(&caller, name);
             self.frame.sees_former_images = call.former_images_grant(&caller, name).is_ok();
             let is_writable = |grant| call.front.registry().check_write(&grant).is_ok();
@@ -242,14 +237,6 @@ impl Visit<'_> {
             Work::Tag(name) => page.tag(name.as_str()).await,
             Work::Rollback(name) => page.rollback(name.as_str()).await,
             Work::Chart(name, digest) => page.chart(name.as_str(), digest).await,
-        }
-    }
-
-    fn fill_slots(&self, response: &mut Response<Body>) {
-        let is_page =
-            response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"));
-        if is_page && let Body::Full(Some(page)) = response.body_mut() {
-            *page = self.slots.fill(&self.frame, &String::from_utf8_lossy(page)).into();
         }
     }
 

@@ -81,7 +81,7 @@ impl Operators {
         }
 
         remove_manifests(desk, &target, &plan).await?;
-        let secondary = self.secondary()?;
+        let secondary = &self.secondary;
         if let Some(delay) = secondary.purge_delay(is_by_operator).filter(|_| request.everywhere) {
             secondary.schedule_purge(plan.blobs.keys().cloned().collect(), delay, &desk.who(), reason).await?;
         }

@@ -60,7 +60,7 @@ pub(super) struct Cleanup<'a> {
 impl<'a> Cleanup<'a> {
     pub(super) fn new(node: &'a Operators, plan: PurgePlan, reach: Reach) -> Result<Self> {
         let keys = plan.blobs.values().flat_map(|copies| copies.keys.iter().cloned()).collect();
-        Ok(Self { node, secondary: node.secondary()?, plan, reach, cluster: node.raft.view()?.cluster()?, keys })
+        Ok(Self { node, secondary: &node.secondary, plan, reach, cluster: node.raft.view()?.cluster()?, keys })
     }
 
     /// The report of a dry run.

@@ -19,7 +19,7 @@ impl Operators {
         let PurgeSecondStore { dry_run, last_purge } = request;
         let until = last_purge.map(hex::decode).transpose();
         let until = until.map_err(|_| Refused("last_purge is not the token of a dry run".to_owned()))?;
-        let secondary = self.secondary()?;
+        let secondary = &self.secondary;
         let store = secondary.ensure_purgeable().await?.secondary;
 
         // The backup follows the copies of its blobs. So after this wait, no copy of a purged layer is still on its way.

@@ -21,7 +21,7 @@ use super::{
     storage::state_machine::compaction,
     types::{DiskId, NodeInfo, StoredMembership, TypeConfig},
 };
-use crate::frozen_text::released::node_removed;
+use crate::frozen_text::node_removed;
 use crate::{
     config::{self, Voters},
     metadata::{Command, Outcome},

@@ -4,7 +4,7 @@
 mod outage;
 mod snapshot;
 
-use crate::frozen_text::released::node_removed;
+use crate::frozen_text::node_removed;
 use crate::raft::{
     host::Host,
     net::peers::{Envelope, LocalNode, MESSAGE_BYTES_MAX},

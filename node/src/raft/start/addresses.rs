@@ -1,7 +1,7 @@
 //! Keeps a cluster together whose nodes have new addresses.
 
 use super::discovery::{POLL_SLOW, ask, ask_to_join, is_empty};
-use crate::frozen_text::released::node_removed;
+use crate::frozen_text::node_removed;
 use crate::raft::{
     host::Host,
     quorum::was_removed,

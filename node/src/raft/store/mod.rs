@@ -83,18 +83,9 @@ pub struct Health {
 impl RaftStore {
     /// Opens the data directory and the cluster port. Then joins, forms or rejoins a cluster in the background. Proposals and
     /// barriers wait until that is done.
-    pub fn start<'a>(
-        config: &'a config::Config,
-        lifecycle: &'a Lifecycle,
-        registry: &'a mut Registry,
-    ) -> LocalBoxFuture<'a, Result<Arc<Self>, Error>> {
-        Self::start_with(config, lifecycle, registry, Options::of(config), Sources::default())
-    }
-
-    /// Like [`RaftStore::start`], with the given options and a blob store.
     ///
     /// The future is boxed so that it is compiled with this library and not again with each program that awaits it.
-    pub fn start_with<'a>(
+    pub fn start<'a>(
         config: &'a config::Config,
         lifecycle: &'a Lifecycle,
         registry: &'a mut Registry,

@@ -181,14 +181,8 @@ pub async fn start(config: &config::Config, options: Options) -> Arc<RaftStore> 
 pub async fn start_from(config: &config::Config, options: Options, sources: Sources) -> Arc<RaftStore> {
     let deadline = soon();
     loop {
-        match RaftStore::start_with(
-            config,
-            &Lifecycle::new(),
-            &mut Registry::default(),
-            options.clone(),
-            sources.clone(),
-        )
-        .await
+        match RaftStore::start(config, &Lifecycle::new(), &mut Registry::default(), options.clone(), sources.clone())
+            .await
         {
             Ok(store) => return store,
             Err(crate::raft::Error::Locked(_) | crate::raft::Error::Listen { .. }) if Instant::now() < deadline => {

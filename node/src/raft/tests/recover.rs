@@ -81,8 +81,7 @@ async fn a_recovery_continues_after_a_crash_between_any_two_steps() {
         }
         drop(survivor);
         let (lifecycle, mut figures) = (Lifecycle::new(), Registry::default());
-        let started =
-            RaftStore::start_with(&config, &lifecycle, &mut figures, Options::default(), Default::default()).await;
+        let started = RaftStore::start(&config, &lifecycle, &mut figures, Options::default(), Default::default()).await;
         assert!(matches!(started, Err(raft::Error::HalfRecovered)), "after {steps} steps");
         assert!(matches!(offline::repair(&config, true).await, Err(raft::Error::HalfRecovered)));
 

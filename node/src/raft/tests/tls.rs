@@ -71,11 +71,26 @@ async fn an_open_port_without_tls_is_refused() {
     for address in ["0.0.0.0:0", ":0", "10.1.2.3:5", "example.org:7"] {
         config.data_dir = dir.path().join(address.replace(':', "_"));
         config.cluster.as_mut().unwrap().addr = address.to_owned();
-        let started = RaftStore::start(&config, &Lifecycle::new(), &mut Registry::default()).await;
+        let started = RaftStore::start(
+            &config,
+            &Lifecycle::new(),
+            &mut Registry::default(),
+            crate::raft::Options::of(&config),
+            Default::default(),
+        )
+        .await;
         assert!(matches!(started, Err(Error::Plaintext(_))), "{address}");
     }
     let alone = config_of(dir.path().join("alone"), None);
-    let store = RaftStore::start(&alone, &Lifecycle::new(), &mut Registry::default()).await.unwrap();
+    let store = RaftStore::start(
+        &alone,
+        &Lifecycle::new(),
+        &mut Registry::default(),
+        crate::raft::Options::of(&alone),
+        Default::default(),
+    )
+    .await
+    .unwrap();
     store.shutdown().await;
 }
 

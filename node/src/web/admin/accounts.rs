@@ -1,6 +1,7 @@
 //! The accounts of people, what each has left behind, and the form that blocks one.
 
 use super::AdminPage;
+use crate::web::Frame;
 use crate::web::{
     confirmation, sentences,
     words::{ago, count, until},
@@ -66,9 +67,9 @@ impl AdminPage<'_> {
                         @if let Some(reason) = &account.reason { dt { "Reason" } dd { (visible(reason)) } }
                         dt { "Groups" } dd { @if details.groups.is_empty() { "none" } @else { (visible(&details.groups.join(", "))) } }
                         dt { "Active logins" } dd { (details.logins.len()) }
-                        @for note in &details.notes { dt { "Note" } dd { (sentences::message(note)) } }
+                        @for note in &details.notes { dt { "Note" } dd { (sentences::message(self.frame, note)) } }
                     } }
-                    (left_behind(details))
+                    (left_behind(self.frame, details))
                 }
                 div.stack {
                     @if account.blocked.is_none() || details.secrets.iter().any(|secret| !secret.expired) {
@@ -106,7 +107,7 @@ impl AdminPage<'_> {
     }
 }
 
-fn left_behind(details: &Details) -> Markup {
+fn left_behind(frame: &Frame, details: &Details) -> Markup {
     html! {
         section.card { h2 { "Robot secrets issued to this account" } ul.plain {
             @for secret in &details.secrets { li {
@@ -122,7 +123,7 @@ fn left_behind(details: &Details) -> Markup {
             @if details.secrets.is_empty() { li.soft { "No robot secrets." } }
         } }
         section.card { h2 { "Items to review when offboarding" } ul.plain {
-            @for item in &details.left_behind { li { span { (sentences::message(item)) } } }
+            @for item in &details.left_behind { li { span { (sentences::message(frame, item)) } } }
             @if details.left_behind.is_empty() { li.soft { "Nothing to review." } }
         } }
     }

@@ -82,7 +82,7 @@ impl AdminPage<'_> {
             nav.tabs aria-label="Administration" {
                 @for (section, _, text) in tabs { (tab(text, &self.frame.path(&section.path()), section == self.section)) }
             }
-            (alert(self.failure))
+            (alert(self.frame, self.failure))
             div.stack { (content) }
         };
         self.frame.page(title, &content)

@@ -49,7 +49,7 @@ impl AdminPage<'_> {
     pub(crate) fn confirm_ownership(&self, name: &str, fields: &[(&str, String)], change: &OwnershipEffects) -> Markup {
         let hidden: Vec<(&str, &str)> = fields.iter().map(|(field, value)| (*field, value.as_str())).collect();
         let content = html! {
-            (plan::changes(&change.changes, &change.warnings))
+            (plan::changes(self.frame, &change.changes, &change.warnings))
             div.buttons {
                 a.btn href=(self.link(&hidden)) { "Cancel" }
                 button.btn.danger name="confirmed" value="yes" { "Apply" }
@@ -65,7 +65,7 @@ impl AdminPage<'_> {
     /// Shows a change that was made, with its warnings.
     pub(crate) fn changed_ownership(&self, name: &str, change: &OwnershipEffects) -> Markup {
         let content = html! {
-            (plan::changes(&change.changes, &change.warnings))
+            (plan::changes(self.frame, &change.changes, &change.warnings))
             div.buttons { a.btn.main href=(self.frame.path(namespace::PATH)) { "All namespaces" } }
         };
         self.write(&format!("Changes applied to {name}"), "The following changes are now in effect.", &content)

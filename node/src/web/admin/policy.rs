@@ -28,7 +28,7 @@ impl AdminPage<'_> {
         };
         let content = html! {
             @for Mistake { place, problem, fix } in &draft.mistakes {
-                p.note.bad role="alert" { (sentences::message(&format!("{place}: {problem}; {fix}"))) }
+                p.note.bad role="alert" { (sentences::message(self.frame, &format!("{place}: {problem}; {fix}"))) }
             }
             @if let Some(version) = draft.copy_of { p.note.warn { "You are viewing version " (version) ", which is not the active policy." } }
             div.two {
@@ -52,7 +52,7 @@ impl AdminPage<'_> {
 
     pub(crate) fn policy_plan(&self, text: &str, planned: &DocumentPlan) -> Markup {
         let content = html! {
-            (plan::effects(planned))
+            (plan::effects(self.frame, planned))
             div.buttons {
                 button.btn name="action" value="edit" { "Back" }
                 button.btn.main name="action" value="apply" { "Apply" }

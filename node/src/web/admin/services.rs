@@ -36,7 +36,7 @@ impl AdminPage<'_> {
                 return self.write(
                     "Cache",
                     about,
-                    &html! { div.card.text { p { (sentences::message(&sentence(reason))) } } },
+                    &html! { div.card.text { p { (sentences::message(self.frame, &sentence(reason))) } } },
                 );
             }
         };
@@ -112,7 +112,7 @@ impl AdminPage<'_> {
             }
         };
         let content = html! {
-            @if !is_on { p.note.warn { "Stopped " (ago(Time(collection.since_wall))) ": " (sentences::message(&collection.reason)) } }
+            @if !is_on { p.note.warn { "Stopped " (ago(Time(collection.since_wall))) ": " (sentences::message(self.frame, &collection.reason)) } }
             div.two[self.edits] {
                 section.card { h2 { "Status " span.tag.good[is_on].warn[!is_on] { (collection.mode) } } p.text { span {
                     a href=(self.frame.path(&Section::Storage.path())) { "Storage" }

@@ -1,6 +1,7 @@
 //! The storage breakdown, and the namespaces or repositories that hold the most.
 
 use super::AdminPage;
+use crate::web::Frame;
 use crate::web::{
     sentences,
     words::{ago, count, number, sentence, size},
@@ -18,13 +19,13 @@ impl AdminPage<'_> {
             @if let Some(measured) = storage.measured {
                 section.card {
                     h2 { (size(storage.bytes)) " in the blob store" }
-                    (categories(storage))
+                    (categories(self.frame, storage))
                     p.bar.soft {
                         span { "Measured " (ago(measured)) ". Each layer is counted in the first category that references it." }
                         @if !asked.compare { a.btn href=(self.link(&[("compare", "yes")])) { "Compare with blob store" } }
                     }
                 }
-                @if let Some(found) = &storage.comparison { (comparison(found)) }
+                @if let Some(found) = &storage.comparison { (comparison(self.frame, found)) }
                 (self.holders(&asked.namespace, storage))
             }
         };
@@ -55,32 +56,32 @@ impl AdminPage<'_> {
 }
 
 /// A bar chart with a row for each category.
-fn categories(storage: &Storage) -> Markup {
+fn categories(frame: &Frame, storage: &Storage) -> Markup {
     let percent = |bytes: u64| (u128::from(bytes) * 100).div_ceil(u128::from(storage.bytes.max(1)));
     html! { ul.plain.shares { @for category in &storage.categories { li {
         div {
             b { (category.title) }
-            small { (sentences::message(&category.freed)) }
-            @if category.bytes > 0 { small { "To reclaim it sooner: " (sentences::message(&category.sooner)) } }
+            small { (sentences::message(frame, &category.freed)) }
+            @if category.bytes > 0 { small { "To reclaim it sooner: " (sentences::message(frame, &category.sooner)) } }
         }
         svg.meter aria-hidden="true" { rect width={ (percent(category.bytes)) "%" } height="100%" {} }
         span.num { (size(category.bytes)) }
     } } } }
 }
 
-fn comparison(comparison: &Comparison) -> Markup {
+fn comparison(frame: &Frame, comparison: &Comparison) -> Markup {
     html! { section.card {
         h2 { "The blob store contains " (size(comparison.listed_bytes)) }
         ul.plain {
             @for remainder in &comparison.remainders { li {
-                div { (count(remainder.objects, "object")) ": " (sentences::message(&remainder.text)) }
+                div { (count(remainder.objects, "object")) ": " (sentences::message(frame, &remainder.text)) }
                 span.num { (size(remainder.bytes)) }
             } }
             @if comparison.missing_bytes > 0 { li.bad {
                 div { "Missing from the blob store (recently deleted, or lost). Check with " code { "flotillactl verify" } "." }
                 span.num { (size(comparison.missing_bytes)) }
             } }
-            @for note in &comparison.notes { li.soft { span { (sentences::message(&sentence(note))) } } }
+            @for note in &comparison.notes { li.soft { span { (sentences::message(frame, &sentence(note))) } } }
         }
     } }
 }

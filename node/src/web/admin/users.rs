@@ -20,7 +20,9 @@ impl AdminPage<'_> {
     pub(crate) fn users(&self, filter: &str, users: &Result<Vec<User>, String>) -> Markup {
         let users = match users {
             Ok(users) => users,
-            Err(reason) => return self.write(TITLE, ABOUT, &html! { p.card.text { (sentences::message(reason)) } }),
+            Err(reason) => {
+                return self.write(TITLE, ABOUT, &html! { p.card.text { (sentences::message(self.frame, reason)) } });
+            }
         };
         let lower_filter = filter.to_lowercase();
         let found: Vec<&User> = users.iter().filter(|user| user.name.to_lowercase().contains(&lower_filter)).collect();
@@ -110,7 +112,7 @@ impl AdminPage<'_> {
                 h2 { "Initial password for " (visible(name)) }
                 p.note.warn { "Copy this password and send it to the user. It will not be shown again." }
                 @if let Some(password) = &credentials.password { (command(&password.0)) }
-                @if let Some(warning) = &credentials.warning { p.note.warn { (crate::web::sentences::message(warning)) } }
+                @if let Some(warning) = &credentials.warning { p.note.warn { (crate::web::sentences::message(self.frame, warning)) } }
                 p {
                     "The user must change it at first sign-in or on "
                     a href=(self.frame.query(password::PATH, &[("user", name)])) { "the password page" } "."

@@ -1,8 +1,8 @@
 //! Links from the web UI to the manual.
 
 use super::{PATH, link};
-use crate::web::{Frame, slots};
-use maud::{Markup, PreEscaped, html};
+use crate::web::Frame;
+use maud::{Markup, html};
 
 /// The guide for each page of the web UI, by the start of its path. The first match counts.
 const GUIDES: &[(&str, &str)] = &[
@@ -39,13 +39,11 @@ fn guide_for(here: &str) -> &'static str {
 }
 
 /// Text in which references like `docs/gc.md#anchor` are links.
-pub(in crate::web) fn with_links(text: &str) -> Markup {
+pub(in crate::web) fn with_links(frame: &Frame, text: &str) -> Markup {
     html! { @for piece in text.split_inclusive([' ', '(']) {
         @let reference = piece.trim_end_matches([' ', ')', '.', ',', ';', ':']);
         @if is_reference(reference) {
-            // A message does not know `http.prefix`, so a slot stands for it. In an attribute, maud would escape the slot.
-            (PreEscaped("<a href=\"")) (slots::PREFIX) "/ui/" (reference) (PreEscaped("\">"))
-            (reference) (PreEscaped("</a>")) (piece[reference.len()..])
+            a href=(frame.path(reference)) { (reference) } (piece[reference.len()..])
         } @else {
             (piece)
         }
@@ -66,9 +64,10 @@ mod tests {
 
     #[test]
     fn references_become_links_and_other_text_stays_text() {
+        let frame = Frame { prefix: "/registry".to_owned(), ..Frame::default() };
         assert_eq!(
-            with_links("see (docs/gc.md#paused). <b> docs/\"x.md docs/../a.md").into_string(),
-            "see (<a href=\"<!--prefix-->/ui/docs/gc.md#paused\">docs/gc.md#paused</a>). &lt;b&gt; docs/&quot;x.md docs/../a.md"
+            with_links(&frame, "see (docs/gc.md#paused). <b> docs/\"x.md docs/../a.md").into_string(),
+            "see (<a href=\"/registry/ui/docs/gc.md#paused\">docs/gc.md#paused</a>). &lt;b&gt; docs/&quot;x.md docs/../a.md"
         );
     }
 

@@ -23,7 +23,7 @@ static FILES: OnceLock<&'static Dir<'static>> = OnceLock::new();
 /// Rendered for the first reader, so that a node without one spends nothing on it.
 static BOOK: OnceLock<Book> = OnceLock::new();
 
-/// Sets the directory `docs`. A program that does not call this serves no manual.
+/// Sets the directory `docs`.
 pub fn provide(files: &'static Dir<'static>) {
     FILES.get_or_init(|| files);
 }

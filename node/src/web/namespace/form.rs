@@ -200,7 +200,7 @@ pub(crate) fn preview(frame: &Frame, page: &str, form: &Form, plan: &DocumentPla
         div.head { div { h1 { "Preview" } p.facts { "No changes have been applied yet." } } }
         @if form.users().contains(&"$all") { p.note.warn { "Everyone who can reach the registry will be able to pull these images." } }
         form.stack method="post" action=(frame.path(page)) {
-            (crate::web::plan::effects(plan))
+            (crate::web::plan::effects(frame, plan))
             @for (name, value) in &form.0 { input type="hidden" name=(name) value=(value); }
             div.buttons {
                 a.btn href=(frame.path(page)) { "Cancel" }

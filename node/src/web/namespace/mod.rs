@@ -101,7 +101,7 @@ impl Page<'_> {
                 a.btn href=(frame.path(&format!("{name}/"))) { "View repositories" }
             }
             nav.tabs aria-label="Settings" { @for (one, _, text) in TABS { (tab(text, &frame.path(&one.path(name)), one == self.tab)) } }
-            (alert(failure))
+            (alert(frame, failure))
             @if let Some(suspension) = &settings.suspension { p.note.warn { (suspension) } }
             (quota_warning(settings.used, settings.quota))
             @if has_forms && settings.text.lines().any(|line| line.trim_start().starts_with('#') || line.contains(" # ")) {

@@ -148,7 +148,7 @@ impl Page<'_> {
                     small { (origin(entry)) }
                 } } }
                 @if members.count > shown.len() as u64 { li.soft { "and " (members.count - shown.len() as u64) " more" } }
-                @for note in &members.notes { li.soft { span { (sentences::message(&sentence(note))) } } }
+                @for note in &members.notes { li.soft { span { (sentences::message(self.frame, &sentence(note))) } } }
             } }
         }
     }

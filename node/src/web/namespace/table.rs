@@ -28,7 +28,7 @@ pub(crate) fn page(
     let is_admin = creation.is_some();
     let content = html! {
         div.head { div { h1 { "Namespaces" } p.facts { "Each namespace has its own members, rules, robot accounts and webhooks." } } }
-        (alert(failure))
+        (alert(frame, failure))
         div.two[is_admin] {
             div.card {
                 form.bar.filter action=(frame.path(PATH)) {

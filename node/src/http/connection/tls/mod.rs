@@ -50,19 +50,11 @@ pub fn check(config: &HttpTls) -> anyhow::Result<Vec<String>> {
 pub type Reloader = files::tls::Reloader<TlsAcceptor>;
 
 impl Reloader {
-    /// Reads the files for the first time. Blocks.
+    /// Reads the files for the first time. Blocks. `served` has the certificate if the cluster orders it.
     ///
     /// # Errors
     /// As for [`check`].
-    pub fn open(config: HttpTls, metrics: Metrics) -> anyhow::Result<Self> {
-        Self::open_with(config, Arc::default(), metrics)
-    }
-
-    /// Like [`Reloader::open`]. `served` has the certificate if the cluster orders it.
-    ///
-    /// # Errors
-    /// As for [`check`].
-    pub fn open_with(config: HttpTls, served: Arc<Served>, metrics: Metrics) -> anyhow::Result<Self> {
+    pub fn open(config: HttpTls, served: Arc<Served>, metrics: Metrics) -> anyhow::Result<Self> {
         Self::new(material::source(config, served), metrics)
     }
 

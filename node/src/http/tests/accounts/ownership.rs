@@ -1,7 +1,7 @@
 //! The owners of a namespace change. `tests/it/access/people/reorganisation.rs` has real nodes, webhooks and the trash.
 
 use super::*;
-use crate::auth::{Author, Caller, Error, Obstacle, OwnershipChange, StewardError};
+use crate::auth::{Author, Caller, Error, Obstacle, OwnershipChange};
 use flotilla_proto::admin::{access::Plan, namespaces::ApplyNamespace, ownership::NamespaceChange};
 
 const MEMBER: &str = "rules: [{repositories: 'pay/**', users: cy, rights: push}]";
@@ -25,7 +25,7 @@ impl Stage {
         stage
     }
 
-    async fn document(&self, text: &str, author: Author<'_>) -> Result<Plan, StewardError> {
+    async fn document(&self, text: &str, author: Author<'_>) -> Result<Plan, Error> {
         let replaces = self.cluster.metadata.view().unwrap().document("pay").unwrap().version;
         let request = ApplyNamespace { namespace: "pay".to_owned(), text: text.to_owned(), replaces, removes: None };
         self.cluster.access.steward().unwrap().apply_namespace(request, None, author).await
@@ -38,7 +38,7 @@ impl Stage {
         [plan.changes, plan.warnings].concat().join("\n")
     }
 
-    async fn change_pay(&self, change: OwnershipChange) -> Result<String, StewardError> {
+    async fn change_pay(&self, change: OwnershipChange) -> Result<String, Error> {
         let steward = self.cluster.access.steward().unwrap();
         let report = steward.apply_ownership(steward.plan_ownership("pay", change).await?, None).await?;
         self.is_consistent();
@@ -122,13 +122,13 @@ async fn the_quota_of_an_admin_replaces_the_default_and_owners_can_only_lower_it
         assert!(
             matches!(
                 stage.change_pay(create(wrong)).await,
-                Err(StewardError::Other(Error::Invalid(_)) | StewardError::Obstacle(Obstacle::NoOwner(_)))
+                Err(Error::Invalid(_) | Error::Obstacle(Obstacle::NoOwner(_)))
             ),
             "{wrong}"
         );
     }
     stage.change_pay(create("bob")).await.unwrap();
-    assert!(matches!(stage.change_pay(create("bob")).await, Err(StewardError::Obstacle(Obstacle::NamespaceInUse(_)))));
+    assert!(matches!(stage.change_pay(create("bob")).await, Err(Error::Obstacle(Obstacle::NamespaceInUse(_)))));
     assert_eq!(["pay", "large", "other"].map(|name| stage.quota_of(name)), [500, 900, 100].map(Some));
 
     for (wanted, expected) in [(200, 200), (800, 500)] {

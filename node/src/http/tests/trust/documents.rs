@@ -123,7 +123,7 @@ impl Site {
         effects
     }
 
-    async fn apply_document(&self, text: String) -> Result<Plan, crate::auth::StewardError> {
+    async fn apply_document(&self, text: String) -> Result<Plan, crate::auth::Error> {
         let steward = self.stage.cluster.access.steward().unwrap();
         let plan = steward.plan_namespace("prod", &text, Author::Operator).await.unwrap().plan;
         let removes = plan.removals.and_then(|removals| removals.number);
@@ -208,7 +208,7 @@ async fn no_owner_reaches_beyond_the_namespace_or_weakens_the_policy() {
             continue;
         }
         steward
-            .apply(&policy.to_string(), plan.version, plan.removals.and_then(|removals| removals.number))
+            .apply(None, &policy.to_string(), plan.version, plan.removals.and_then(|removals| removals.number))
             .await
             .unwrap();
         let mut without = Vec::new();

@@ -230,7 +230,7 @@ impl World {
 
     pub async fn try_apply(&self, keys: &str, removes: Option<u64>) -> Result<(), auth::Error> {
         let steward = self.access.steward().unwrap();
-        steward.apply(&format!("rules: []\n{keys}"), steward.policy().await?.version, removes).await.map(drop)
+        steward.apply(None, &format!("rules: []\n{keys}"), steward.policy().await?.version, removes).await.map(drop)
     }
 
     pub async fn apply(&self, keys: &str) {

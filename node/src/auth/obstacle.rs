@@ -1,6 +1,4 @@
-//! Errors of the operations on accounts and namespaces.
-
-use crate::{auth::records, metadata};
+//! Refusals of the operations on accounts and namespaces.
 
 /// A refusal whose next step differs between the CLI and the web UI. `Display` gives the text for the CLI and the API, and
 /// `web::sentences::obstacle` the text for a form.
@@ -35,18 +33,3 @@ pub(crate) enum Obstacle {
 
 const FORCE_BLOCK: &str =
     "`flotillactl access test` shows the name of a user, and --force blocks a name that no one has yet";
-
-/// The released [`records::Error`] cannot get a variant for obstacles.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum StewardError {
-    #[error(transparent)]
-    Obstacle(#[from] Obstacle),
-    #[error(transparent)]
-    Other(#[from] records::Error),
-}
-
-impl From<metadata::Error> for StewardError {
-    fn from(error: metadata::Error) -> Self {
-        Self::Other(error.into())
-    }
-}

@@ -32,7 +32,7 @@ const LOSS_REPORTED: Duration = Duration::from_secs(15 * 60);
 
 /// Writer of the audit log. Cheap to clone.
 #[derive(Clone)]
-pub struct Audit {
+pub(crate) struct Audit {
     writer: LogWriter,
     chain: Arc<Shared>,
     lost: Counter,
@@ -44,7 +44,7 @@ impl Audit {
     ///
     /// # Errors
     /// If a file cannot be opened for writing.
-    pub fn open(place: &config::Audit, data_dir: &Path, registry: &mut Registry) -> anyhow::Result<Self> {
+    pub(crate) fn open(place: &config::Audit, data_dir: &Path, registry: &mut Registry) -> anyhow::Result<Self> {
         let lost = Counter::default();
         let help = "Audit log lines that could not be written. Exported only if `audit` is enabled";
         registry.register("flotilla_audit_lines_dropped", help, lost.clone());
@@ -66,7 +66,7 @@ impl Audit {
     }
 
     /// The last line that this process has written; `None` if there is none.
-    pub fn end(&self) -> Option<End> {
+    pub(crate) fn end(&self) -> Option<End> {
         *self.chain.end.lock()
     }
 
@@ -85,7 +85,7 @@ impl Audit {
     }
 
     /// Queues a line.
-    pub async fn write(&self, line: Vec<u8>) {
+    pub(crate) async fn write(&self, line: Vec<u8>) {
         if self.writer.write_within(&line, ROOM_LIMIT).await {
             return;
         }
@@ -96,7 +96,7 @@ impl Audit {
     }
 
     /// Waits until all lines are written, for at most `FLUSH_LIMIT`.
-    pub async fn flush(&self) {
+    pub(crate) async fn flush(&self) {
         let writer = self.writer.clone();
         if !spawn_blocking(move || writer.flush(FLUSH_LIMIT)).await.unwrap_or(false) {
             error!("the last lines of the audit log may be lost");
@@ -104,7 +104,7 @@ impl Audit {
     }
 
     /// Writes the last lines when the node stops. Without this, the next process reports that lines may be missing.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         self.chain.closing.store(true, Relaxed);
         self.flush().await;
     }
@@ -142,7 +142,7 @@ fn note(event: &str, lines: u64) -> String {
 const TEXT_BYTES_MAX: usize = 256;
 
 /// Cuts a text from a client to the maximum length.
-pub fn cut(text: &str) -> &str {
+pub(crate) fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
 }
 

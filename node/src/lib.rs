@@ -1,50 +1,54 @@
-//! The Flotilla server. [`node`] is the composition root. `node/README.md` describes all modules and their order.
+//! The Flotilla server. `node` is the composition root. `node/README.md` describes all modules and their order.
+//!
+//! Only what the programs, the simulation and the benchmarks need is public, so that the compiler finds unused code.
 
-pub mod acme;
+#![cfg_attr(not(test), warn(unreachable_pub))]
+
+mod acme;
 mod admission;
-pub mod adopt;
-pub mod audit;
-pub mod auth;
+mod adopt;
+mod audit;
+mod auth;
 mod backoff;
 mod blobcache;
 pub mod blobstore;
 mod browse;
 mod checksums;
-pub mod clock;
-pub mod command;
+mod clock;
+mod command;
 pub mod config;
-pub mod container;
-pub mod dev;
-pub mod events;
+mod container;
+mod dev;
+mod events;
 mod files;
 mod frozen_text;
 mod gc;
-pub mod health;
-pub mod http;
+mod health;
+mod http;
 #[cfg(test)]
 mod imports;
-pub mod keeping;
+mod keeping;
 pub mod lifecycle;
-pub mod node;
-pub mod operator;
+mod node;
+mod operator;
 #[cfg(test)]
 #[path = "../../tests/src/ports.rs"]
 mod ports;
 mod problems;
 pub mod program;
-pub mod proxy;
+mod proxy;
 pub mod raft;
 mod rate;
-pub mod registry;
-pub mod replication;
+mod registry;
+mod replication;
 mod running;
 mod sites;
 mod stateless;
 mod stores;
-pub mod telemetry;
-pub mod trust;
+mod telemetry;
+mod trust;
 mod warning;
-pub mod web;
-pub mod workers;
+mod web;
+mod workers;
 
 pub use flotilla_metadata as metadata;

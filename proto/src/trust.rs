@@ -223,17 +223,6 @@ pub struct Scan {
     pub system: Option<System>,
 }
 
-/// Images with a finding.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Affected {
-    pub images: Vec<Case>,
-    pub uncertain: u64,
-    #[serde(default)]
-    pub unscanned: u64,
-    pub next: Option<String>,
-}
-
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Case {

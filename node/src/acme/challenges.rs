@@ -11,18 +11,18 @@ use rustls::{
 use std::sync::Arc;
 
 /// Name of the protocol with which the authority asks for an answer.
-pub const PROTOCOL: &[u8] = b"acme-tls/1";
+pub(crate) const PROTOCOL: &[u8] = b"acme-tls/1";
 
 /// Finds answers in the state. Cheap to clone.
 #[derive(Clone)]
-pub struct Challenges(pub Arc<dyn MetadataStore>);
+pub(crate) struct Challenges(pub Arc<dyn MetadataStore>);
 
 impl Challenges {
     /// Settings for the handshake that answers the challenge for `host`.
     ///
     /// # Errors
     /// If there is no such challenge.
-    pub async fn answer(&self, host: &str) -> anyhow::Result<Arc<ServerConfig>> {
+    pub(crate) async fn answer(&self, host: &str) -> anyhow::Result<Arc<ServerConfig>> {
         self.0.catch_up().await?;
         let mut challenges = self.0.view()?.acme()?.1.order.into_iter().flat_map(|order| order.challenges);
         let challenge = challenges.find(|challenge| challenge.host.eq_ignore_ascii_case(host));

@@ -9,10 +9,10 @@ mod renewal;
 mod served;
 mod transport;
 
-pub use challenges::{Challenges, PROTOCOL};
-pub use order::Orders;
+pub(crate) use challenges::{Challenges, PROTOCOL};
+pub(crate) use order::Orders;
 pub(crate) use order::retry_now;
-pub use served::{Follower, Served};
+pub(crate) use served::{Follower, Served};
 
 use crate::files::certificate::Certificate;
 use flotilla_proto::wire::metadata as wire;
@@ -20,7 +20,7 @@ use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use std::{ops::Range, time::Duration};
 
 /// Time between two passes of the workers. A pass that changes nothing costs a read of the local state.
-pub const INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time for which a certificate is valid, in Unix milliseconds. `None` if it cannot be read.
 fn validity(certificate: &wire::AcmeCertificate) -> Option<Range<u64>> {

@@ -34,7 +34,7 @@ const WAITS: RetryPolicy = RetryPolicy::new().backoff(1.3).timeout(Duration::fro
 const FAILURE_CHARS_MAX: usize = 500;
 
 /// Worker that orders and renews the certificate.
-pub struct Orders {
+pub(crate) struct Orders {
     metadata: Arc<dyn MetadataStore>,
     wanted: LetsEncrypt,
     advice: Advice,
@@ -42,7 +42,7 @@ pub struct Orders {
 
 impl Orders {
     /// Creates the worker.
-    pub fn new(metadata: Arc<dyn MetadataStore>, wanted: LetsEncrypt) -> Self {
+    pub(crate) fn new(metadata: Arc<dyn MetadataStore>, wanted: LetsEncrypt) -> Self {
         Self { metadata, wanted, advice: Advice::default() }
     }
 }

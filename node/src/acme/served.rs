@@ -21,14 +21,14 @@ use tokio_util::sync::CancellationToken;
 
 /// The certificate for handshakes. Without one, they fail.
 #[derive(Debug, Default)]
-pub struct Served {
+pub(crate) struct Served {
     key: Mutex<Option<Arc<CertifiedKey>>>,
     problem: Mutex<Option<String>>,
 }
 
 impl Served {
     /// Reason why the certificate is missing, or is not renewed.
-    pub fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         self.problem.lock().clone()
     }
 }
@@ -47,7 +47,7 @@ pub(super) fn load(certificate: &wire::AcmeCertificate) -> anyhow::Result<Certif
 }
 
 /// Worker that keeps [`Served`] up to date.
-pub struct Follower {
+pub(crate) struct Follower {
     metadata: Arc<dyn MetadataStore>,
     wanted: LetsEncrypt,
     served: Arc<Served>,
@@ -57,12 +57,17 @@ pub struct Follower {
 
 impl Follower {
     /// Creates the worker.
-    pub fn new(metadata: Arc<dyn MetadataStore>, wanted: LetsEncrypt, served: Arc<Served>, metrics: Metrics) -> Self {
+    pub(crate) fn new(
+        metadata: Arc<dyn MetadataStore>,
+        wanted: LetsEncrypt,
+        served: Arc<Served>,
+        metrics: Metrics,
+    ) -> Self {
         Self { metadata, wanted, served, metrics, loaded: None }
     }
 
     /// Takes the certificate of the state. Returns true if it is new.
-    pub fn follow(&mut self) -> anyhow::Result<bool> {
+    pub(crate) fn follow(&mut self) -> anyhow::Result<bool> {
         let (_, acme) = self.metadata.view()?.acme()?;
         *self.served.problem.lock() = self.problem(&acme)?;
         let Some(certificate) = acme.certificate else { return Ok(false) };

@@ -35,7 +35,7 @@ use wire::{AdoptObstacle, adopt_item, steer_adoption::Step};
 const FINDINGS_MAX: usize = 1_000;
 
 /// Worker that runs a pass when one is wanted.
-pub struct Adopter {
+pub(crate) struct Adopter {
     registry: Registry,
     store: Arc<dyn BlobStore>,
     leads: Arc<dyn Fn() -> bool + Send + Sync>,
@@ -45,10 +45,14 @@ pub struct Adopter {
 
 impl Adopter {
     /// Time between two looks at the state.
-    pub const INTERVAL: Duration = Duration::from_millis(250);
+    pub(crate) const INTERVAL: Duration = Duration::from_millis(250);
 
     /// `leads` is true while this node is the leader.
-    pub fn new(registry: Registry, store: Arc<dyn BlobStore>, leads: Arc<dyn Fn() -> bool + Send + Sync>) -> Self {
+    pub(crate) fn new(
+        registry: Registry,
+        store: Arc<dyn BlobStore>,
+        leads: Arc<dyn Fn() -> bool + Send + Sync>,
+    ) -> Self {
         Self { registry, store, leads, pass: 0 }
     }
 

@@ -35,16 +35,16 @@ mod tests;
 
 pub(crate) use choice::Choice;
 pub(crate) use guard::CollectorGuard;
-pub use intake::Adopter;
+pub(crate) use intake::Adopter;
 pub(crate) use proof::list;
-pub use rehearsal::{Rehearsed, rehearse};
+pub(crate) use rehearsal::{Rehearsed, rehearse};
 
 use crate::metadata::{Error, View};
 use flotilla_client::words::count;
 use flotilla_proto::admin::adoption::Adoption;
 
 /// State of the adoption for operators; `None` if the cluster has adopted nothing.
-pub fn status(view: &View) -> Result<Option<Adoption>, Error> {
+pub(crate) fn status(view: &View) -> Result<Option<Adoption>, Error> {
     let (cluster, (delays, _)) = (view.cluster()?, view.gc()?);
     let Some(adoption) = cluster.adoption else { return Ok(None) };
     let cleans_at =

@@ -28,7 +28,7 @@ const FINDINGS_MAX: usize = 100_000;
 
 /// The result that a first pass would have.
 #[derive(Debug)]
-pub struct Rehearsed {
+pub(crate) struct Rehearsed {
     /// Its report.
     pub report: Report,
     /// Number and bytes of the blobs that it would adopt.
@@ -91,7 +91,7 @@ impl Target for Tally<'_> {
 }
 
 /// Reads the data of registry:2 in a store, and writes nothing.
-pub async fn rehearse(
+pub(crate) async fn rehearse(
     store: &dyn BlobStore,
     upstreams: Option<Arc<dyn Upstreams>>,
     progress: &Progress,

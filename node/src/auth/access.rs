@@ -42,7 +42,7 @@ const TOKEN_PATH: &str = "/v2/token";
 pub(crate) const TOKEN_PATHS: [&str; 3] = [TOKEN_PATH, "/auth/token", "/token"];
 
 /// Authentication methods and the policy. Several methods may be enabled at once.
-pub struct Access {
+pub(crate) struct Access {
     /// The rules of the configuration.
     configured: Policy,
     /// True if `configured` is only the default, and does not apply to the sources of users that this node has.
@@ -76,7 +76,7 @@ struct Replicated {
 }
 
 /// Authentication by user name and password.
-pub struct Passwords {
+pub(crate) struct Passwords {
     /// Realm of the challenge. Some clients show it to the user.
     pub realm: String,
     /// Users and passwords.
@@ -84,7 +84,7 @@ pub struct Passwords {
 }
 
 /// Authentication by bearer token.
-pub struct Tokens {
+pub(crate) struct Tokens {
     /// Verifies the tokens.
     pub verifier: Arc<dyn Verify>,
     /// Address of the token service.
@@ -97,7 +97,7 @@ pub struct Tokens {
 
 /// Signer of tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Signer {
+pub(crate) enum Signer {
     /// An external server. Only the token decides what its bearer may do.
     External,
     /// This cluster. The policy is also checked at each use of a token.
@@ -106,14 +106,14 @@ pub enum Signer {
 
 /// Verifies tokens of one issuer.
 #[async_trait]
-pub trait Verify: Send + Sync {
+pub(crate) trait Verify: Send + Sync {
     /// Returns the claims of a valid token.
     async fn verify(&self, token: &str) -> Result<Claims, TokenError>;
 }
 
 /// Errors of authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotVerified {
+pub(crate) enum NotVerified {
     /// The credentials do not belong to a user.
     #[error("the username or password is incorrect")]
     Wrong,
@@ -145,7 +145,7 @@ impl NotVerified {
 
 impl Access {
     /// Access by `policy`, with the given authentication methods.
-    pub fn new(policy: Policy, passwords: Option<Passwords>, tokens: Option<Tokens>) -> Self {
+    pub(crate) fn new(policy: Policy, passwords: Option<Passwords>, tokens: Option<Tokens>) -> Self {
         Self {
             configured: policy,
             users_need_rules: false,
@@ -163,12 +163,12 @@ impl Access {
     }
 
     /// Adds the sources of workloads. Call it before [`Access::with_state`].
-    pub fn with_workloads(self, workloads: Workloads) -> Self {
+    pub(crate) fn with_workloads(self, workloads: Workloads) -> Self {
         Self { workloads, ..self }
     }
 
     /// Adds the sources of people. Call it before [`Access::with_state`].
-    pub fn with_people(self, people: People) -> Self {
+    pub(crate) fn with_people(self, people: People) -> Self {
         Self { people, ..self }
     }
 
@@ -179,7 +179,7 @@ impl Access {
 
     /// Adds the policy, the robots and the logins of the cluster's state. With `local_user_checks`, it also puts the local users
     /// in front of the password file, and verifies that many of their passwords at once.
-    pub fn with_state(mut self, metadata: Arc<dyn MetadataStore>, local_user_checks: Option<usize>) -> Self {
+    pub(crate) fn with_state(mut self, metadata: Arc<dyn MetadataStore>, local_user_checks: Option<usize>) -> Self {
         let records = Arc::new(Records::new(metadata, self.has_users() || local_user_checks.is_some()));
         if let Some(parallel) = local_user_checks {
             let (realm, file) = self.passwords.take().map(|file| (file.realm, file.users)).unzip();
@@ -209,8 +209,8 @@ impl Access {
     }
 
     /// The proof that makes a token with this `access` end with the caller's password, secret or login.
-    pub(crate) fn proof_for(&self, caller: &Caller, policy: &Policy, access: &[Resource]) -> Option<Proof> {
-        let Caller::User(name) = caller else { return caller.proof_for(policy, access) };
+    pub(crate) fn proof(&self, caller: &Caller, policy: &Policy, access: &[Resource]) -> Option<Proof> {
+        let Caller::User(name) = caller else { return caller.proof(policy, access) };
         self.local_users.as_ref()?;
         let stamp = token_stamp(&self.records()?.metadata.view().ok()?, name).ok()??;
         Some(Proof::Password { stamp })
@@ -218,7 +218,7 @@ impl Access {
 
     /// Adds the cluster's own token service, which answers at [`TOKEN_PATH`]. Unless it `is_always_on`, clients are only sent to
     /// it while the cluster's policy allows anonymous access: docker would not send its password otherwise.
-    pub fn add_issuer(&self, issuer: Arc<Issuer>, is_always_on: bool) {
+    pub(crate) fn add_issuer(&self, issuer: Arc<Issuer>, is_always_on: bool) {
         let tokens = Tokens {
             verifier: issuer.clone(),
             realm: Realm::Here(TOKEN_PATH.to_owned()),
@@ -229,7 +229,7 @@ impl Access {
     }
 
     /// The cluster's own token service, if it is enabled. It stays when the policy stops to need it, for pushes that have begun.
-    pub fn issuer(&self) -> Option<&Issuer> {
+    pub(crate) fn issuer(&self) -> Option<&Issuer> {
         self.own().map(|own| &*own.issuer)
     }
 
@@ -258,17 +258,17 @@ impl Access {
     }
 
     /// The robots, if there is a state.
-    pub fn robots(&self) -> Option<&Robots> {
+    pub(crate) fn robots(&self) -> Option<&Robots> {
         self.replicated.as_ref().map(|replicated| &replicated.robots)
     }
 
     /// The logins of workloads and people, if there is a state.
-    pub fn logins(&self) -> Option<&StoredLogins> {
+    pub(crate) fn logins(&self) -> Option<&StoredLogins> {
         self.replicated.as_ref().map(|replicated| &replicated.logins)
     }
 
     /// Operations on the cluster's policy, if there is a state.
-    pub fn steward(&self) -> Option<Steward<'_>> {
+    pub(crate) fn steward(&self) -> Option<Steward<'_>> {
         self.replicated.as_ref().map(|Replicated { records, robots, logins }| Steward {
             access: self,
             records,
@@ -278,12 +278,12 @@ impl Access {
     }
 
     /// The sources of workloads.
-    pub fn workloads(&self) -> &Workloads {
+    pub(crate) fn workloads(&self) -> &Workloads {
         &self.workloads
     }
 
     /// The sources of people.
-    pub fn people(&self) -> &People {
+    pub(crate) fn people(&self) -> &People {
         &self.people
     }
 
@@ -292,22 +292,24 @@ impl Access {
     }
 
     /// Every client has full access; credentials are ignored.
-    pub fn open() -> Self {
+    #[cfg(test)]
+    pub(crate) fn open() -> Self {
         Self::new(Policy::open(), None, None)
     }
 
     /// Every user has full access; anonymous clients have none.
-    pub fn users(passwords: Passwords) -> Self {
+    #[cfg(test)]
+    pub(crate) fn users(passwords: Passwords) -> Self {
         Self::new(Policy::authenticated(), Some(passwords), None)
     }
 
     /// Users with passwords, if there are any.
-    pub fn known_users(&self) -> Option<&dyn Users> {
+    pub(crate) fn known_users(&self) -> Option<&dyn Users> {
         self.passwords.as_ref().map(|passwords| &*passwords.users)
     }
 
     /// True for a local user, and for a user of the password file.
-    pub async fn is_in_file(&self, user: &str) -> bool {
+    pub(crate) async fn is_in_file(&self, user: &str) -> bool {
         match self.known_users() {
             Some(users) => users.knows(user).await,
             None => false,
@@ -320,7 +322,7 @@ impl Access {
     }
 
     /// The policy in force. Once the state has had a record about access, it is never the open one.
-    pub fn policy(&self) -> Policy {
+    pub(crate) fn policy(&self) -> Policy {
         static CLOSED: LazyLock<Policy> = LazyLock::new(Policy::authenticated);
         static NO_RULES: LazyLock<Policy> = LazyLock::new(|| Policy::new(Vec::new()));
         match self.stored() {
@@ -356,7 +358,7 @@ impl Access {
     }
 
     /// False if there is no way to log in. Then credentials are ignored, and every caller is anonymous.
-    pub fn checks_credentials(&self) -> bool {
+    pub(crate) fn checks_credentials(&self) -> bool {
         self.tokens.is_some() || self.password_realm().is_some()
     }
 
@@ -383,7 +385,7 @@ impl Access {
     }
 
     /// Fails if this node may have missed a change of access. [`Access::caller`] does this itself.
-    pub async fn ensure_caught_up(&self) -> Result<(), NotVerified> {
+    pub(crate) async fn ensure_caught_up(&self) -> Result<(), NotVerified> {
         match self.records() {
             Some(records) => records.ensure_caught_up().await,
             None => Ok(()),
@@ -391,12 +393,16 @@ impl Access {
     }
 
     /// Authenticates a request by its header `Authorization`. `client` is the address of the client, not of a proxy.
-    pub async fn caller(&self, authorization: Option<&str>, client: Option<IpAddr>) -> Result<Caller, NotVerified> {
+    pub(crate) async fn caller(
+        &self,
+        authorization: Option<&str>,
+        client: Option<IpAddr>,
+    ) -> Result<Caller, NotVerified> {
         self.caller_as_of(authorization, client, Freshness::Recent).await
     }
 
     /// The same, with the age that the directory's answer about a password may have.
-    pub async fn caller_as_of(
+    pub(crate) async fn caller_as_of(
         &self,
         authorization: Option<&str>,
         client: Option<IpAddr>,
@@ -494,7 +500,7 @@ impl Access {
 
     /// Verifies a password at the directory. `None` if the password file decides: it keeps its names, so that its users get in
     /// while the directory is down, and their passwords are sent nowhere.
-    pub async fn person(
+    pub(crate) async fn person(
         &self,
         user: &str,
         password: &str,
@@ -518,7 +524,7 @@ impl Access {
 
     /// The user name in Basic credentials, if such a user exists; the password is not verified. An unknown name may be a password
     /// that was typed into the wrong field, and must not be shown.
-    pub async fn known_name(&self, authorization: &str) -> Option<String> {
+    pub(crate) async fn known_name(&self, authorization: &str) -> Option<String> {
         let (user, password) = basic(authorization)?;
         if let Some(replicated) = self.replicated.as_ref().filter(|_| robots::is_secret(password.trim())) {
             return replicated.robots.known_name(&user, password.trim());
@@ -530,7 +536,7 @@ impl Access {
     }
 
     /// The same for a name that was typed with a password.
-    pub async fn known_user(&self, user: String) -> Option<String> {
+    pub(crate) async fn known_user(&self, user: String) -> Option<String> {
         if self.is_in_file(&user).await { Some(user) } else { self.people.guessed_name(&user) }
     }
 
@@ -580,7 +586,7 @@ impl Access {
     }
 
     /// True if clients are sent to a token service.
-    pub fn has_tokens(&self) -> bool {
+    pub(crate) fn has_tokens(&self) -> bool {
         self.offered_tokens().is_some()
     }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// Sender of a request. Names from different sources never meet: that of a user has no colon, and the others begin with `robot:`
 /// or with the name of their source and a colon.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Caller {
+pub(crate) enum Caller {
     /// A client without credentials.
     Anonymous,
     /// A user whose password was verified.
@@ -31,7 +31,7 @@ pub enum Caller {
 
 impl Caller {
     /// The caller's name, if there is one.
-    pub fn name(&self) -> Option<&str> {
+    pub(crate) fn name(&self) -> Option<&str> {
         match self {
             Self::Anonymous => None,
             Self::User(name) => Some(name),
@@ -50,7 +50,7 @@ impl Caller {
     }
 
     /// The claims of its token, if it sent one.
-    pub fn claims(&self) -> Option<&Claims> {
+    pub(crate) fn claims(&self) -> Option<&Claims> {
         match self {
             Self::Guest(claims) | Self::Bearer(claims, _) => Some(claims),
             Self::Anonymous | Self::User(_) | Self::Person(_) | Self::Robot(_) | Self::Workload(_) => None,
@@ -58,7 +58,7 @@ impl Caller {
     }
 
     /// Id of the stored login that it has used, if any.
-    pub fn login(&self) -> Option<&str> {
+    pub(crate) fn login(&self) -> Option<&str> {
         match self {
             Self::Person(person) => person.login.as_deref(),
             Self::Workload(workload) => workload.login.as_deref(),
@@ -66,13 +66,9 @@ impl Caller {
         }
     }
 
-    /// The proof that makes a token for this caller end with the caller's secret or login.
-    pub fn proof(&self, policy: &Policy) -> Option<Proof> {
-        self.proof_for(policy, &[Resource::catalog()])
-    }
-
-    /// The same for a token with only this `access`. The documents of other namespaces do not make it larger.
-    pub(crate) fn proof_for(&self, policy: &Policy, access: &[Resource]) -> Option<Proof> {
+    /// The proof that makes a token with this `access` end with the caller's secret or login. The documents of other namespaces do
+    /// not make it larger.
+    pub(crate) fn proof(&self, policy: &Policy, access: &[Resource]) -> Option<Proof> {
         match self {
             Self::Robot(robot) => Some(Proof::Robot { stamp: robot.stamp.clone() }),
             Self::Person(person) => Some(person.proof(policy, &TokenReach::of(access))),
@@ -156,13 +152,13 @@ impl Caller {
     }
 
     /// The caller as it is stored with its changes.
-    pub fn actor(&self) -> Actor {
+    pub(crate) fn actor(&self) -> Actor {
         let kind = if *self == Self::Anonymous { ActorKind::Anonymous } else { ActorKind::User };
         Actor { kind: kind.into(), name: self.name().unwrap_or_default().to_owned() }
     }
 
     /// Authentication method: `none`, `basic` or `token`.
-    pub const fn method(&self) -> &'static str {
+    pub(crate) const fn method(&self) -> &'static str {
         match self {
             Self::Anonymous => "none",
             Self::User(_) | Self::Person(_) | Self::Robot(_) | Self::Workload(_) => "basic",

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 /// Address of a token service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Realm {
+pub(crate) enum Realm {
     /// A complete URL.
     Url(String),
     /// A path below the registry's own URL.
@@ -18,7 +18,13 @@ impl Access {
     /// Value of `WWW-Authenticate` for a client that lacks a permission; `None` if credentials would not help. `host` is the
     /// registry's scheme and authority as the client sees them. `prefix` precedes the registry's paths and has no trailing slash.
     /// `error` is the error code for the token of the request (RFC 6750, 3.1).
-    pub fn challenge(&self, host: &str, prefix: &str, wanted: &[Resource], error: Option<&str>) -> Option<String> {
+    pub(crate) fn challenge(
+        &self,
+        host: &str,
+        prefix: &str,
+        wanted: &[Resource],
+        error: Option<&str>,
+    ) -> Option<String> {
         match self.offered_tokens() {
             Some(tokens) => Some(tokens.challenge(host, prefix, wanted, error)),
             None => self.password_challenge(),
@@ -26,7 +32,7 @@ impl Access {
     }
 
     /// Value of `WWW-Authenticate` that requests a password.
-    pub fn password_challenge(&self) -> Option<String> {
+    pub(crate) fn password_challenge(&self) -> Option<String> {
         self.password_realm().map(|realm| format!("Basic realm=\"{}\"", quotable(realm)))
     }
 }

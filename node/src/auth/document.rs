@@ -89,7 +89,8 @@ pub(super) fn line(wire::PolicyRule { repositories, users, rights, tags, except 
 }
 
 /// The trust rules in a document; `None` if it has mistakes.
-pub fn trust_rules(text: &str) -> Option<wire::TrustRules> {
+#[cfg(test)]
+pub(crate) fn trust_rules(text: &str) -> Option<wire::TrustRules> {
     Some(Document::read(text).ok()?.trust)
 }
 

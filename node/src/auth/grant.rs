@@ -7,7 +7,7 @@ use flotilla_proto::oci::RepositoryName;
 use flotilla_proto::wire::metadata::{Actor, ActorKind, PolicyRule, Replicated, RequestInfo};
 use std::{fmt, marker::PhantomData, sync::Arc};
 
-pub use crate::config::Right;
+pub(crate) use crate::config::Right;
 
 impl Right {
     /// Actions that a token must allow for this right. Clients and token servers use `pull,push` to push, but only `delete` to
@@ -26,7 +26,7 @@ impl Right {
 }
 
 /// A right as a type.
-pub trait Kind {
+pub(crate) trait Kind {
     /// The right.
     const RIGHT: Right;
 }
@@ -35,7 +35,7 @@ macro_rules! kind {
     ($name:ident) => {
         #[doc = concat!("[`Right::", stringify!($name), "`] as a type.")]
         #[derive(Clone, Copy)]
-        pub enum $name {}
+        pub(crate) enum $name {}
         impl Kind for $name {
             const RIGHT: Right = Right::$name;
         }
@@ -48,11 +48,11 @@ kind!(Scan);
 
 /// The permission to store the content of an upstream, as a type. No user has it: whoever may pull an image also starts its fetch.
 #[derive(Clone, Copy)]
-pub enum Cache {}
+pub(crate) enum Cache {}
 
 /// A permission for one repository.
 #[derive(Clone)]
-pub struct Grant<K> {
+pub(crate) struct Grant<K> {
     repository: RepositoryName,
     request: Option<Arc<RequestInfo>>,
     /// False for the permissions of operators and of the cache.
@@ -96,14 +96,14 @@ impl<K: Kind> Grant<K> {
     }
 
     /// Adds the request that got this permission, for the events of its changes.
-    pub fn for_request(self, request: RequestInfo) -> Self {
+    pub(crate) fn for_request(self, request: RequestInfo) -> Self {
         Self { request: Some(Arc::new(request)), ..self }
     }
 }
 
 impl<K> Grant<K> {
     /// The repository.
-    pub fn repository(&self) -> &RepositoryName {
+    pub(crate) fn repository(&self) -> &RepositoryName {
         &self.repository
     }
 
@@ -164,11 +164,11 @@ impl<K: Kind> fmt::Debug for Grant<K> {
 
 /// A permission to read every repository.
 #[derive(Clone, Debug)]
-pub struct Everything(());
+pub(crate) struct Everything(());
 
 /// A permission to list those repositories that the caller may see.
 #[derive(Clone, Debug)]
-pub struct Listing {
+pub(crate) struct Listing {
     pub(super) policy: Policy,
     pub(super) caller: Caller,
 }
@@ -180,12 +180,12 @@ impl Listing {
     }
 
     /// A permission to read every repository, including future ones, if the caller has it.
-    pub fn everything(&self) -> Option<Everything> {
+    pub(crate) fn everything(&self) -> Option<Everything> {
         self.policy.permits_all(&self.caller).then_some(Everything(()))
     }
 
     /// Names of the repositories whose details the caller may see.
-    pub fn scope(&self) -> Scope {
+    pub(crate) fn scope(&self) -> Scope {
         Scope::of(self.policy.patterns(&self.caller, Right::Pull).iter().cloned())
     }
 
@@ -198,16 +198,11 @@ impl Listing {
     pub(crate) fn catalog_scope(&self) -> Scope {
         if matches!(self.caller, Caller::Guest(_)) { Scope::of(["**".to_owned()]) } else { self.scope() }
     }
-
-    /// True if the list shows this repository to the caller.
-    pub fn shows(&self, repository: &RepositoryName) -> bool {
-        self.policy.shows(&self.caller, repository)
-    }
 }
 
 /// A set of repository names that is fast to search. It has patterns, each with the length of its text before the first star.
 #[derive(Clone, Debug)]
-pub struct Scope(Vec<(usize, String)>);
+pub(crate) struct Scope(Vec<(usize, String)>);
 
 impl Scope {
     pub(super) fn of(patterns: impl IntoIterator<Item = String>) -> Self {
@@ -219,7 +214,7 @@ impl Scope {
     }
 
     /// True if the set contains the name.
-    pub fn contains(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         self.0.iter().any(|(fixed, pattern)| {
             let (start, rest) = pattern.split_at(*fixed);
             name.strip_prefix(start).is_some_and(|name| rest == "**" || super::matches(rest, name))
@@ -227,12 +222,12 @@ impl Scope {
     }
 
     /// True if the set contains all names in a folder, which ends with a slash.
-    pub fn contains_all(&self, folder: &str) -> bool {
+    pub(crate) fn contains_all(&self, folder: &str) -> bool {
         self.0.iter().any(|(_, pattern)| covers(pattern, &format!("{folder}**")))
     }
 
     /// Sorted texts with which the names in a folder begin. None is the beginning of another.
-    pub fn starts<'a>(&'a self, folder: &'a str) -> Vec<&'a str> {
+    pub(crate) fn starts<'a>(&'a self, folder: &'a str) -> Vec<&'a str> {
         let starts = self.0.iter().map(|(fixed, pattern)| &pattern[..*fixed]);
         let starts = starts.filter(|start| start.starts_with(folder) || folder.starts_with(start));
         let mut starts: Vec<_> = starts.map(|start| start.max(folder)).collect();

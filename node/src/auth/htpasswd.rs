@@ -26,7 +26,7 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 const IGNORED_NAMED: usize = 10;
 
 /// The users of one file.
-pub struct Htpasswd {
+pub(crate) struct Htpasswd {
     users: OnDemand<Hashes>,
     checks: PasswordChecks,
 }
@@ -91,7 +91,7 @@ impl Users for Htpasswd {
 
 impl Htpasswd {
     /// Opens a file. At most `parallel` passwords are verified at once.
-    pub fn open(path: &Path, parallel: usize) -> anyhow::Result<Self> {
+    pub(crate) fn open(path: &Path, parallel: usize) -> anyhow::Result<Self> {
         let own = path.to_owned();
         let users = Watched::open(vec![path.to_owned()], FILE_BYTES_MAX, move |files| {
             files.parse_text(&own, |text| Ok(Hashes::parse(text))).context("cannot read the password file")
@@ -100,7 +100,7 @@ impl Htpasswd {
     }
 
     /// See `OnDemand::watch`.
-    pub fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
+    pub(crate) fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
         self.users.watch()
     }
 
@@ -109,7 +109,7 @@ impl Htpasswd {
     }
 
     /// True if the file had this user when it was last read.
-    pub fn had(&self, user: &str) -> bool {
+    pub(crate) fn had(&self, user: &str) -> bool {
         self.users.last().0.hashes.contains_key(user)
     }
 }

@@ -20,13 +20,13 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 const SERVICE: &str = "flotilla-ui";
 
 /// Begins, checks and ends logins.
-pub struct Logins {
+pub(crate) struct Logins {
     issuer: Arc<Issuer>,
     metadata: Arc<dyn MetadataStore>,
 }
 
 /// A valid login.
-pub struct Login {
+pub(crate) struct Login {
     /// Name of the user.
     pub user: Arc<str>,
     end: wire::EndLogin,
@@ -34,21 +34,21 @@ pub struct Login {
 
 impl Logins {
     /// Time after which a login ends, in replicated time.
-    pub const LIFE: Duration = Duration::from_secs(8 * 3600);
+    pub(crate) const LIFE: Duration = Duration::from_secs(8 * 3600);
 
     /// Logins of a cluster.
-    pub fn new(metadata: Arc<dyn MetadataStore>, cluster_id: &str) -> Self {
+    pub(crate) fn new(metadata: Arc<dyn MetadataStore>, cluster_id: &str) -> Self {
         let settings = Settings { life: Self::LIFE, ..Settings::new(cluster_id, SERVICE) };
         Self { issuer: Arc::new(Issuer::new(metadata.clone(), settings)), metadata }
     }
 
     /// Issuer of the tokens. Its keys are those of all tokens of the cluster.
-    pub fn issuer(&self) -> Arc<Issuer> {
+    pub(crate) fn issuer(&self) -> Arc<Issuer> {
         self.issuer.clone()
     }
 
     /// Verifies a password, and returns the token of a new login. Writes nothing to the log.
-    pub async fn begin(
+    pub(crate) async fn begin(
         &self,
         users: &dyn Users,
         user: &str,
@@ -81,7 +81,7 @@ impl Logins {
     }
 
     /// The login of a token; `None` if it is not valid or has ended. Reads the local state, so pass a barrier first.
-    pub async fn check(&self, users: &dyn Users, token: &str) -> Result<Option<Login>, NotVerified> {
+    pub(crate) async fn check(&self, users: &dyn Users, token: &str) -> Result<Option<Login>, NotVerified> {
         let claims = match self.issuer.verify(token).await {
             Ok(claims) => claims,
             Err(TokenError::Unavailable) => return Err(NotVerified::Unavailable),
@@ -101,7 +101,7 @@ impl Logins {
     }
 
     /// Ends a login on all nodes. Needs a leader.
-    pub async fn end(&self, login: &Login) -> Result<(), metadata::Error> {
+    pub(crate) async fn end(&self, login: &Login) -> Result<(), metadata::Error> {
         self.metadata.change(login.end.clone()).await.map(drop)
     }
 }

@@ -21,11 +21,11 @@ use sha2::{Digest as _, Sha256};
 use std::{collections::BTreeSet, sync::Arc};
 use tracing::warn;
 
-pub use crate::config::{AccessRule as Rule, Who};
+pub(crate) use crate::config::{AccessRule as Rule, Who};
 
 /// The rules. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Policy(Arc<Inner>);
+pub(crate) struct Policy(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -82,7 +82,7 @@ pub(crate) enum Role {
 /// The policy does not permit the request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the caller may not {} in this repository", .right.as_str())]
-pub struct Denied {
+pub(crate) struct Denied {
     /// The missing right.
     pub right: Right,
     /// The repository of the request.
@@ -100,7 +100,7 @@ const PATTERN_SETS: usize = 10_000;
 
 impl Policy {
     /// A policy of the rules of a configuration.
-    pub fn new(rules: Vec<Rule>) -> Self {
+    pub(crate) fn new(rules: Vec<Rule>) -> Self {
         Self::of(Rules::of_configuration(rules), 0, 0, false)
     }
 
@@ -190,12 +190,12 @@ impl Policy {
     }
 
     /// Every client has full access.
-    pub fn open() -> Self {
+    pub(crate) fn open() -> Self {
         Self::all(Who::Anyone)
     }
 
     /// Every authenticated user has full access.
-    pub fn authenticated() -> Self {
+    pub(crate) fn authenticated() -> Self {
         Self::all(Who::Authenticated)
     }
 
@@ -215,12 +215,12 @@ impl Policy {
     }
 
     /// Version of the policy in the cluster's log; 0 for the rules of a configuration.
-    pub fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.0.version
     }
 
     /// True for [`Policy::open`].
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.0.is_open
     }
 
@@ -239,7 +239,7 @@ impl Policy {
     }
 
     /// True if the caller may have access to anything. This is always true for a token: its claims are checked for each request.
-    pub fn admits(&self, caller: &Caller) -> bool {
+    pub(crate) fn admits(&self, caller: &Caller) -> bool {
         match caller {
             Caller::Guest(_) | Caller::Bearer(..) | Caller::Robot(_) => true,
             Caller::Anonymous => self.0.is_public,
@@ -252,7 +252,7 @@ impl Policy {
     }
 
     /// The caller's permission for `repository`.
-    pub fn grant<K: Kind>(&self, caller: &Caller, repository: &RepositoryName) -> Result<Grant<K>, Denied> {
+    pub(crate) fn grant<K: Kind>(&self, caller: &Caller, repository: &RepositoryName) -> Result<Grant<K>, Denied> {
         if self.permits(caller, K::RIGHT, repository) {
             return Ok(Grant::new(repository.clone(), self.tag_limits(caller, K::RIGHT, repository)));
         }
@@ -284,12 +284,12 @@ impl Policy {
     }
 
     /// False if the pulls of the caller do not keep an image.
-    pub fn counts_pulls(&self, caller: &Caller) -> bool {
+    pub(crate) fn counts_pulls(&self, caller: &Caller) -> bool {
         !self.0.rules.ignores_pulls(Identity { name: caller.name(), ..caller.identity() })
     }
 
     /// True if `names`, like the users of a rule, mean the caller.
-    pub fn is_among(&self, caller: &Caller, names: &[String]) -> bool {
+    pub(crate) fn is_among(&self, caller: &Caller, names: &[String]) -> bool {
         self.0.rules.is_among(Identity { name: caller.name(), ..caller.identity() }, names)
     }
 
@@ -298,7 +298,7 @@ impl Policy {
     }
 
     /// True if the caller scans the repository, also when it comes with a token for pulls.
-    pub fn scans(&self, caller: &Caller, repository: &RepositoryName) -> bool {
+    pub(crate) fn scans(&self, caller: &Caller, repository: &RepositoryName) -> bool {
         let is_possible = self.0.rules.gives_scan || !caller.allowed().is_empty();
         is_possible && caller.may_have(Right::Scan) && self.has(caller, Right::Scan, repository)
     }
@@ -312,7 +312,7 @@ impl Policy {
     }
 
     /// The repositories that the caller may scan; `None` if there are none. No token gives this right.
-    pub fn scanned_by(&self, caller: &Caller) -> Option<Scope> {
+    pub(crate) fn scanned_by(&self, caller: &Caller) -> Option<Scope> {
         self.scope_of(caller, Right::Scan)
     }
 
@@ -323,18 +323,18 @@ impl Policy {
     }
 
     /// The caller's permission to list repositories; `None` if it may not list them.
-    pub fn listing(&self, caller: &Caller) -> Option<Listing> {
+    pub(crate) fn listing(&self, caller: &Caller) -> Option<Listing> {
         let may_ask = caller.claims().map_or_else(|| self.admits(caller), Claims::allow_catalog);
         may_ask.then(|| Listing { policy: self.clone(), caller: caller.clone() })
     }
 
     /// Rights of the caller on `repository` that a token can have.
-    pub fn permitted(&self, caller: &Caller, repository: &RepositoryName) -> Vec<Right> {
+    pub(crate) fn permitted(&self, caller: &Caller, repository: &RepositoryName) -> Vec<Right> {
         Right::ALL.into_iter().filter(|right| self.permits(caller, *right, repository)).collect()
     }
 
     /// True if the caller may create robots for any repository.
-    pub fn manages(&self, caller: &Caller) -> bool {
+    pub(crate) fn manages(&self, caller: &Caller) -> bool {
         caller.may_have(Right::Manage) && !self.patterns_by_rules(caller.identity(), Right::Manage).is_empty()
     }
 

@@ -36,7 +36,7 @@ const OUT_OF_TOUCH: NotVerified =
 
 /// Errors of requests about the policy, robots and logins.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// The request is not valid.
     #[error("{0}")]
     Invalid(String),

@@ -10,7 +10,7 @@ mod manager;
 mod problems;
 
 pub(super) use imported::CREATED_BY_HARBOR;
-pub use manager::Manager;
+pub(crate) use manager::Manager;
 pub(super) use manager::first_missing;
 pub(super) use problems::Findings;
 
@@ -41,7 +41,7 @@ use std::{
 use tokio::time::Instant;
 
 /// Start of a robot's name as a caller.
-pub const PREFIX: &str = "robot:";
+pub(crate) const PREFIX: &str = "robot:";
 /// Start of a secret, by which scanners find it. 64 hexadecimal digits follow.
 const SECRET_PREFIX: &str = "flotilla_robot_";
 const NAME_BYTES_MAX: usize = 64;
@@ -54,7 +54,7 @@ pub(super) const LIFE_MS_MAX: u64 = 3_650 * DAY_MS;
 
 /// A robot that has logged in.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Robot {
+pub(crate) struct Robot {
     /// With [`PREFIX`].
     pub(super) name: String,
     pub(super) allowed: Vec<Allowed>,
@@ -77,7 +77,7 @@ pub(super) struct Allowed {
 }
 
 /// Verifies and changes robots.
-pub struct Robots {
+pub(crate) struct Robots {
     records: Arc<Records>,
     /// Robots that were used today, although their records do not say so yet.
     used: Mutex<BTreeSet<String>>,
@@ -274,7 +274,7 @@ impl Robots {
     }
 
     /// Stores the day of use of some robots, at most once a day for each. Returns their number.
-    pub async fn note_uses(&self) -> Result<u64, Error> {
+    pub(crate) async fn note_uses(&self) -> Result<u64, Error> {
         let names: Vec<String> = self.used.lock().iter().take(WORK_MAX).cloned().collect();
         if names.is_empty() {
             return Ok(0);
@@ -287,7 +287,7 @@ impl Robots {
 }
 
 /// True for a valid name of a robot. It needs no quoting in a shell, a URL or YAML.
-pub fn is_name(name: &str) -> bool {
+pub(crate) fn is_name(name: &str) -> bool {
     let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let is_inner = |letter: char| is_plain(letter) || "-_.".contains(letter);
     name.len() <= NAME_BYTES_MAX && name.starts_with(is_plain) && name.ends_with(is_plain) && name.chars().all(is_inner)
@@ -305,7 +305,7 @@ pub(crate) fn is_any_name(name: &str) -> bool {
 }
 
 /// The valid entries of a robot's list, for the audit log.
-pub fn valid(allow: &[String]) -> Vec<String> {
+pub(crate) fn valid(allow: &[String]) -> Vec<String> {
     allow.iter().take(IMPORTED_ALLOWED_MAX).filter_map(|text| Some(Allowed::parse(text).ok()?.to_string())).collect()
 }
 

@@ -69,7 +69,7 @@ impl Audience {
 }
 
 /// Answers the requests of operators about the policy and accounts.
-pub struct Steward<'a> {
+pub(crate) struct Steward<'a> {
     pub(super) access: &'a Access,
     pub(super) records: &'a Records,
     pub(super) robots: &'a Robots,
@@ -78,7 +78,7 @@ pub struct Steward<'a> {
 
 impl Steward<'_> {
     /// The policy; before the first one, the rules of the configuration in the same form.
-    pub async fn policy(&self) -> Result<access::Policy, Error> {
+    pub(crate) async fn policy(&self) -> Result<access::Policy, Error> {
         let present = self.present().await?;
         let wire::Policy { version, applied_wall, .. } = present;
         let text = Document { version: Some(version), ..Document::of_record(present.clone()) }.shown_text(present.text);
@@ -95,11 +95,12 @@ impl Steward<'_> {
     }
 
     /// The changes that a document would make.
-    pub async fn plan(&self, text: &str) -> Result<Plan, Error> {
+    #[cfg(test)]
+    pub(crate) async fn plan(&self, text: &str) -> Result<Plan, Error> {
         Ok(self.prepare(text).await?.0.into())
     }
 
-    /// The same with the record of the document, unless it has mistakes.
+    /// The changes that a document would make, and its record, unless it has mistakes.
     pub(crate) async fn plan_with_record(&self, text: &str) -> Result<(DocumentPlan, Option<wire::Policy>), Error> {
         let (plan, _) = self.prepare(text).await?;
         let document = Document::read(text).ok().filter(|_| plan.mistakes.is_empty());

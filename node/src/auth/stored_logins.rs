@@ -31,14 +31,14 @@ const SECRET_PREFIX: &str = "flotilla_login_";
 const LISTED_MAX: usize = 10_000;
 
 /// Begins, verifies and ends logins.
-pub struct StoredLogins {
+pub(crate) struct StoredLogins {
     records: Arc<Records>,
     workloads: Workloads,
     people: People,
 }
 
 /// A new login.
-pub struct Begun {
+pub(crate) struct Begun {
     /// Its id.
     pub id: String,
     /// Its secret, which the cluster does not keep.
@@ -75,12 +75,12 @@ impl StoredLogins {
     }
 
     /// True if a password or a cookie has the form of a login's secret.
-    pub fn is_secret(text: &str) -> bool {
+    pub(crate) fn is_secret(text: &str) -> bool {
         text.strip_prefix(SECRET_PREFIX).is_some_and(|rest| rest.len() > 96)
     }
 
     /// Records a login for a workload.
-    pub async fn begin_for_workload(&self, workload: &Workload) -> Result<Begun, Error> {
+    pub(crate) async fn begin_for_workload(&self, workload: &Workload) -> Result<Begun, Error> {
         let Workload { name, groups, source, .. } = workload.clone();
         let login = Some(wire::Login { name, groups, source, ..wire::Login::default() });
         let full = || {
@@ -94,7 +94,7 @@ impl StoredLogins {
     }
 
     /// Records a login for a client of a person.
-    pub async fn begin_for_client(&self, person: &Person) -> Result<Begun, Error> {
+    pub(crate) async fn begin_for_client(&self, person: &Person) -> Result<Begun, Error> {
         self.begin_for(person, Purpose::Client).await
     }
 
@@ -104,7 +104,7 @@ impl StoredLogins {
     }
 
     /// Records a login for the web page. A `callback` of the provider gets only one.
-    pub async fn begin_for_page(&self, person: &Person, callback: Option<&Callback>) -> Result<Begun, Error> {
+    pub(crate) async fn begin_for_page(&self, person: &Person, callback: Option<&Callback>) -> Result<Begun, Error> {
         self.begin_for(person, Purpose::Page(callback)).await
     }
 
@@ -167,12 +167,12 @@ impl StoredLogins {
     }
 
     /// The caller of a secret that a client has sent.
-    pub async fn verify(&self, secret: &str) -> Result<Caller, NotVerified> {
+    pub(crate) async fn verify(&self, secret: &str) -> Result<Caller, NotVerified> {
         self.verify_for(secret, false).await
     }
 
     /// The caller of a secret in the cookie of the web page.
-    pub async fn verify_cookie(&self, secret: &str) -> Result<Caller, NotVerified> {
+    pub(crate) async fn verify_cookie(&self, secret: &str) -> Result<Caller, NotVerified> {
         self.verify_for(secret, true).await
     }
 
@@ -236,7 +236,7 @@ impl StoredLogins {
     }
 
     /// The logins of the callers whose names contain `text`.
-    pub async fn list(&self, text: &str) -> Result<access::Logins, Error> {
+    pub(crate) async fn list(&self, text: &str) -> Result<access::Logins, Error> {
         let view = self.records.view().await?;
         let mut logins = current(&view, view.logins()?)?;
         let is_shown_as =
@@ -246,13 +246,13 @@ impl StoredLogins {
     }
 
     /// The logins of one person.
-    pub async fn list_own(&self, person: &Person) -> Result<access::Logins, Error> {
+    pub(crate) async fn list_own(&self, person: &Person) -> Result<access::Logins, Error> {
         let view = self.records.view().await?;
         Ok(self.describe(&view, own(&view, person)?)?)
     }
 
     /// Ends the login with this id, or all logins of the caller with this name. Returns them.
-    pub async fn end(&self, which: &str) -> Result<access::Logins, Error> {
+    pub(crate) async fn end(&self, which: &str) -> Result<access::Logins, Error> {
         let view = self.records.view().await?;
         let mut logins = current(&view, view.logins()?)?;
         logins.retain(|(id, login)| login.name == which || write_id(id) == which);
@@ -285,7 +285,7 @@ impl StoredLogins {
     }
 
     /// Ends the login with this id, if it is one of this person. Returns it.
-    pub async fn end_own(&self, person: &Person, id: &str) -> Result<access::Logins, Error> {
+    pub(crate) async fn end_own(&self, person: &Person, id: &str) -> Result<access::Logins, Error> {
         let view = self.records.view().await?;
         let mut logins = own(&view, person)?;
         logins.retain(|(own, _)| write_id(own) == id);

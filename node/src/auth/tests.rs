@@ -113,6 +113,7 @@ async fn a_check_names_the_rule_and_the_group() {
         let (user, groups) = (user.to_owned(), groups.iter().map(|group| (*group).to_owned()).collect());
         steward
             .check(
+                Audience::Operator,
                 CheckAccess { user, groups, action: "pull".to_owned(), repository: String::new() },
                 &"pay/api".parse().unwrap(),
             )

@@ -46,7 +46,7 @@ impl Tickets {
         let pulls = Resource::repository(repository, &["pull"]);
         let (subject, proof) = match caller.claims() {
             Some(claims) => (claims.subject.as_deref(), claims.proof.clone()),
-            None => (caller.name(), access.proof_for(caller, &access.policy(), std::slice::from_ref(&pulls))),
+            None => (caller.name(), access.proof(caller, &access.policy(), std::slice::from_ref(&pulls))),
         };
         let actions = Vec::from_iter(matches!(caller, Caller::Guest(_)).then(|| GUEST.to_owned()));
         let blob = Resource { kind: BLOB.to_owned(), name: digest.to_string(), actions };

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 /// Users with passwords, for example those of a file.
 #[async_trait]
-pub trait Users: Send + Sync {
+pub(crate) trait Users: Send + Sync {
     /// Verifies the password of `user`, which `client` has sent. Each failed attempt makes the next ones wait longer. Fails with
     /// [`NotVerified::Busy`] if too many attempts are waiting.
     async fn verify(&self, user: &str, password: &str, client: Option<IpAddr>) -> Result<(), NotVerified>;

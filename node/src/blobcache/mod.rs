@@ -58,11 +58,11 @@ type Tier = Mutex<Ranking<Id, Arc<Block>>>;
 
 /// Counters of the cache. Clones share their values.
 #[derive(Clone, Default)]
-pub struct Metrics(Family<[(&'static str, &'static str); 1], Counter>);
+pub(crate) struct Metrics(Family<[(&'static str, &'static str); 1], Counter>);
 
 impl Metrics {
     /// Registers the metrics.
-    pub fn register(registry: &mut Registry) -> Self {
+    pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
         for result in ["hit", "miss", "bypass", "failed"] {
             drop(metrics.0.get_or_create(&[("result", result)]));
@@ -82,7 +82,7 @@ impl Metrics {
 }
 
 /// The cache of a node.
-pub struct Hot {
+pub(crate) struct Hot {
     config: BlobCache,
     index: Arc<Index>,
     memory: Tier,
@@ -112,7 +112,7 @@ impl Hot {
     ///
     /// # Errors
     /// None: a node works without its folder.
-    pub fn open(
+    pub(crate) fn open(
         config: BlobCache,
         data_dir: &Path,
         metrics: Metrics,

@@ -17,13 +17,13 @@ use std::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Unit of the budget in bytes.
-pub const PAGE: usize = 1024 * 1024;
+pub(crate) const PAGE: usize = 1024 * 1024;
 /// Maximum size of one buffer.
-pub const BUFFER_MAX: usize = 16 * PAGE;
+pub(crate) const BUFFER_MAX: usize = 16 * PAGE;
 /// Default limit of all upload buffers in memory, per process.
-pub const MEMORY_DEFAULT: usize = 64 * 1024 * 1024;
+pub(crate) const MEMORY_DEFAULT: usize = 64 * 1024 * 1024;
 /// Default limit of all upload buffers on disk, per process.
-pub const SPILL_DEFAULT: usize = 2 * 1024 * 1024 * 1024;
+pub(crate) const SPILL_DEFAULT: usize = 2 * 1024 * 1024 * 1024;
 /// Longest wait for a memory page; then the rest of the buffer is written to disk. Parts in flight return their pages soon,
 /// stalled clients do not.
 const MEMORY_WAIT: Duration = Duration::from_millis(25);

@@ -285,7 +285,7 @@ mod tests {
         for operation in Operation::ALL {
             metrics.record(operation, Instant::now(), None);
         }
-        let text = page(&registry, Format::Plain).unwrap();
+        let text = page(&[&registry], Format::Plain).unwrap();
         for line in [
             "flotilla_blobstore_operation_seconds_count{operation=\"part\",result=\"ok\"} 2",
             "flotilla_blobstore_operation_seconds_count{operation=\"length\",result=\"notfound\"} 1",

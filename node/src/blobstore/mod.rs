@@ -23,7 +23,6 @@ pub(crate) mod resume;
 pub mod s3;
 
 pub use budget::Budget;
-pub(crate) use budget::SPILL_DEFAULT;
 pub use key::{Key, KeyError};
 pub use metrics::{Metrics, Operation};
 pub use open::{check, open};

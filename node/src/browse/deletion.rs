@@ -18,7 +18,7 @@ const TAGS_MAX: usize = 1_000;
 impl Browser {
     /// Describes what goes with the images of these references. Without `everything`, layers also count as freed if other
     /// repositories have them: the caller must not learn that.
-    pub async fn deletion(
+    pub(crate) async fn deletion(
         &self,
         grant: &Grant<Pull>,
         references: Vec<Reference>,

@@ -24,7 +24,7 @@ const LAYERS_MAX: usize = 64;
 impl Browser {
     /// Describes an image. Of an index, it shows the manifest `platform`, or else the first one. With `everything`, it also counts
     /// the other repositories that have each layer. Without `sees_former_images`, a tag has no history.
-    pub async fn image(
+    pub(crate) async fn image(
         &self,
         grant: &Grant<Pull>,
         reference: &Reference,

@@ -32,7 +32,7 @@ const SAME_MAX: usize = 1_000;
 
 impl Browser {
     /// Repositories in and below a folder, which is empty or ends with a slash.
-    pub async fn repositories(
+    pub(crate) async fn repositories(
         &self,
         listing: &Listing,
         folder: String,
@@ -89,7 +89,7 @@ impl Browser {
     }
 
     /// Tags of a repository.
-    pub async fn tags(&self, grant: &Grant<Pull>, selection: Selection) -> Result<Images, Error> {
+    pub(crate) async fn tags(&self, grant: &Grant<Pull>, selection: Selection) -> Result<Images, Error> {
         let name_bytes = grant.repository().as_str().len();
         self.images(grant, move |view, id| {
             let (order, mut by_digest) = (selection.order(view)?, BTreeSet::new());
@@ -128,7 +128,7 @@ impl Browser {
     }
 
     /// Manifests that have no tag and belong to no other manifest, by digest. A page may be short although more follow.
-    pub async fn untagged(&self, grant: &Grant<Pull>, selection: Selection) -> Result<Images, Error> {
+    pub(crate) async fn untagged(&self, grant: &Grant<Pull>, selection: Selection) -> Result<Images, Error> {
         self.images(grant, move |view, id| {
             Ok((selection.page(&|_| 0, &|after, limit| untagged(view, id, after, limit))?, Order::Name))
         })
@@ -176,7 +176,7 @@ impl Browser {
     }
 
     /// Deleted tags by name, and then deleted manifests by digest.
-    pub async fn trash(&self, grant: &Grant<Pull>, selection: Selection) -> Result<Trash, Error> {
+    pub(crate) async fn trash(&self, grant: &Grant<Pull>, selection: Selection) -> Result<Trash, Error> {
         let name = grant.repository().clone();
         self.read(move |view| {
             let found = repository(view, &name)?;

@@ -24,10 +24,10 @@ mod security;
 mod selection;
 mod sorted;
 
-pub use raw::{Document, Download};
+pub(crate) use raw::{Document, Download};
 pub(crate) use report::Filter;
-pub use search::Found;
-pub use selection::Selection;
+pub(crate) use search::Found;
+pub(crate) use selection::Selection;
 
 use crate::{
     auth::{Grant, Pull},
@@ -50,7 +50,7 @@ use tokio::{sync::Semaphore, time::Instant};
 const NAMED_MAX: usize = 20;
 
 /// Reads the registry for people.
-pub struct Browser {
+pub(crate) struct Browser {
     registry: Registry,
     threads: Threads,
 
@@ -61,7 +61,7 @@ pub struct Browser {
 
 impl Browser {
     /// A browser for this registry.
-    pub fn new(registry: Registry) -> Self {
+    pub(crate) fn new(registry: Registry) -> Self {
         Self {
             charts: Semaphore::new(chart::READING_MAX),
             threads: Threads::new(),
@@ -72,7 +72,7 @@ impl Browser {
 
     /// Waits until the local state has every acknowledged change. Without a leader, returns the age of the state, or fails if it is
     /// too old.
-    pub async fn refresh(&self) -> Result<Option<Duration>, Error> {
+    pub(crate) async fn refresh(&self) -> Result<Option<Duration>, Error> {
         let (metadata, settings) = (self.registry.metadata(), self.registry.settings());
         if let Some(degraded) = metadata.degraded() {
             return Ok(Some(degraded.age));
@@ -85,17 +85,23 @@ impl Browser {
     }
 
     /// Like [`Browser::refresh`], but waits for an election, and fails without a leader.
-    pub async fn confirm(&self) -> Result<(), Error> {
+    pub(crate) async fn confirm(&self) -> Result<(), Error> {
         self.registry.view().await.map(drop)
     }
 
     /// Runs work that may read many records, when it is its turn.
-    pub async fn in_turn<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    pub(crate) async fn in_turn<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
         self.threads.in_turn(work).await
     }
 
     /// Runs the short last step of a read, which needs no turn.
-    pub async fn finish<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    pub(crate) async fn finish<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
         self.threads.run(work).await
     }
 

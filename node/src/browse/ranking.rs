@@ -18,7 +18,7 @@ use flotilla_proto::{
     admin::findings::{Ranking, SearchFindings},
     browse::Holder,
     oci::Digest,
-    trust::{Affected, Case, Finding},
+    trust::{Case, Finding},
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, future::join_all, stream};
 use search::{ReportRead, Search};
@@ -30,18 +30,8 @@ use tokio::time::{Instant, timeout_at};
 const READING_LIMIT: Duration = Duration::from_secs(15);
 /// Number of reports that one search reads at once, and of images whose state it computes at once.
 const PARALLEL: usize = 16;
-/// Number of images in a page of [`Browser::affected`].
-const AFFECTED_ROWS: usize = 1_000;
 
 impl Browser {
-    /// One page of the images whose last scan has the finding or the package `id`. Running ones come first, and then the worst.
-    pub async fn affected(&self, listing: &Listing, id: String, cursor: String) -> Result<Affected, Error> {
-        let request = SearchFindings { text: id, cursor, limit: Some(AFFECTED_ROWS), ..Default::default() };
-
-        let Ranking { images, uncertain, unscanned, next, .. } = self.rank(listing, &request).await?;
-        Ok(Affected { images, uncertain, unscanned, next })
-    }
-
     /// Searches the images that `listing` shows.
     pub(crate) async fn rank(&self, listing: &Listing, request: &SearchFindings) -> Result<Ranking, Error> {
         self.rank_until(Instant::now() + READING_LIMIT, listing.scope(), listing, request).await

@@ -12,7 +12,7 @@ use std::{future::ready, iter::repeat_n};
 const SHOWN_MAX: usize = 64 << 10;
 
 /// A manifest or a blob as text.
-pub struct Document {
+pub(crate) struct Document {
     /// True for a manifest.
     pub is_manifest: bool,
     /// Its size in bytes.
@@ -24,7 +24,7 @@ pub struct Document {
 }
 
 /// The bytes of a manifest or a blob.
-pub struct Download {
+pub(crate) struct Download {
     /// Their number.
     pub size: u64,
     /// The bytes.
@@ -33,7 +33,7 @@ pub struct Download {
 
 impl Browser {
     /// Reads the result of [`Browser::manifest_body`], or without one the blob.
-    pub async fn document(
+    pub(crate) async fn document(
         &self,
         grant: &Grant<Pull>,
         digest: Digest,
@@ -50,7 +50,7 @@ impl Browser {
     }
 
     /// Opens the result of [`Browser::manifest_body`], or without one the blob.
-    pub async fn download(
+    pub(crate) async fn download(
         &self,
         grant: &Grant<Pull>,
         digest: Digest,
@@ -65,7 +65,7 @@ impl Browser {
     }
 
     /// The manifest with this digest, if there is one.
-    pub async fn manifest_body(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Bytes>, Error> {
+    pub(crate) async fn manifest_body(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Bytes>, Error> {
         let name = grant.repository().clone();
         self.read(move |view| Ok(view.manifest_body(repository(view, &name)?.id, &digest)?)).await
     }

@@ -11,7 +11,7 @@ const HOLDERS_MAX: usize = 50;
 const COMPARED_MAX: usize = 2_000_000;
 
 /// Meaning of a searched text.
-pub enum Found {
+pub(crate) enum Found {
     /// A digest, with the images that have it.
     Digest(DigestPrefix, Holders),
     /// A name with a tag, and the images that match both.
@@ -22,7 +22,7 @@ pub enum Found {
 
 impl Browser {
     /// Searches for `1a2b3c4d5e6f`, `team/app:v1` or `team/app`, also with a host, and inside a pull command.
-    pub async fn search(&self, listing: &Listing, text: &str) -> Result<Found, Error> {
+    pub(crate) async fn search(&self, listing: &Listing, text: &str) -> Result<Found, Error> {
         let text = text.split_once(" pull ").and_then(|(_, rest)| rest.split_whitespace().next()).unwrap_or(text);
         let text = text.split_once("://").map_or(text, |(_, rest)| rest);
         let digest = text.rsplit('@').next().unwrap_or(text);
@@ -51,7 +51,7 @@ impl Browser {
     }
 
     /// Images that have such a digest, or a layer or config with one.
-    pub async fn holders(&self, listing: &Listing, prefix: DigestPrefix) -> Result<Holders, Error> {
+    pub(crate) async fn holders(&self, listing: &Listing, prefix: DigestPrefix) -> Result<Holders, Error> {
         let (scope, listing) = (listing.scope(), listing.clone());
         self.read(move |view| {
             let wanted = |name: &str| scope.contains(name);

@@ -11,7 +11,7 @@ const COUNTED_MAX: usize = 10_000;
 
 /// The wanted part of a list.
 #[derive(Clone, Debug)]
-pub struct Selection {
+pub(crate) struct Selection {
     /// Only names that contain this text.
     pub text: String,
     /// Order of repositories and tags. It is by name until the cluster has an index by time.

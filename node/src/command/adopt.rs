@@ -13,7 +13,7 @@ use flotilla_client::{
 };
 
 /// Says what an adoption of the store would take over, and what it would leave behind. Writes nothing.
-pub async fn check_adoption(config: &Config) -> anyhow::Result<String> {
+pub(crate) async fn check_adoption(config: &Config) -> anyhow::Result<String> {
     let store = primary_without_metadata(config).await?;
     let Rehearsed { report, blobs, garbage } =
         adopt::rehearse(&*store, proxy::upstreams(config), &Progress::shown()).await?;

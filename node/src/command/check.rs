@@ -16,7 +16,7 @@ use std::{
 };
 
 /// Result of the check.
-pub struct Checked {
+pub(crate) struct Checked {
     /// Configuration that a node would use, with notices, warnings and errors as comments.
     pub page: String,
     /// False if a node would not start because of one of its files or ports.
@@ -29,7 +29,7 @@ pub struct Checked {
 ///
 /// # Errors
 /// All mistakes in the configuration.
-pub fn check(file: Option<&Path>, env: impl IntoIterator<Item = (String, String)>) -> Result<Checked, Mistakes> {
+pub(crate) fn check(file: Option<&Path>, env: impl IntoIterator<Item = (String, String)>) -> Result<Checked, Mistakes> {
     let inspected = config::inspect(file, env)?;
     let mut page = inspected.to_string();
     let unreadable: Vec<_> =

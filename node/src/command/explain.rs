@@ -5,7 +5,7 @@ use rustix::io::Errno;
 use std::io::{self, ErrorKind};
 
 /// Error with all its causes, and the next step if the system's error suggests one.
-pub fn explain(error: &anyhow::Error) -> String {
+pub(crate) fn explain(error: &anyhow::Error) -> String {
     let text = format!("{error:#}");
     let kind = error.chain().find_map(|cause| {
         let kind = cause.downcast_ref::<io::Error>().map(io::Error::kind);

@@ -7,7 +7,7 @@ use std::{fmt::Write as _, io::ErrorKind};
 
 /// Output of the command.
 #[derive(Default)]
-pub struct Output {
+pub(crate) struct Output {
     /// Lines in the format of registry:2, which scripts parse. Empty if no node is running.
     pub report: String,
     /// Explanation for people, if there is something to explain.
@@ -21,7 +21,7 @@ pub struct Output {
 ///
 /// # Errors
 /// If the node's socket may not be opened, or if the node refuses. Then nothing was deleted.
-pub async fn garbage_collect(config: &Config, collect: Collect) -> anyhow::Result<Output> {
+pub(crate) async fn garbage_collect(config: &Config, collect: Collect) -> anyhow::Result<Output> {
     let node = admin::Node::Socket(config.data_dir.join(SOCKET));
     let collected = match node.ask(collect).await {
         Ok(collected) => collected,

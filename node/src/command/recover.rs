@@ -36,7 +36,7 @@ const NO_STORE: &str = "cannot use the blob store, which the recovery needs to s
 
 /// Decisions of the operator who recovers a cluster.
 #[derive(Clone, Debug, Default)]
-pub struct Choices {
+pub(crate) struct Choices {
     /// Id of a cluster that was recovered from another node, and that this one replaces.
     pub instead_of: Option<String>,
     /// Continue with this disk, although the archive has changes that it cannot take.
@@ -50,7 +50,7 @@ pub struct Choices {
 ///
 /// # Errors
 /// If the cluster has not lost its quorum, if another node was recovered, or if the directory or the store cannot be used.
-pub async fn recover(config: &Config, accept: bool, choices: &Choices) -> anyhow::Result<String> {
+pub(crate) async fn recover(config: &Config, accept: bool, choices: &Choices) -> anyhow::Result<String> {
     let survivor = Survivor::open(config).await.map_err(|error| match error {
         raft::Error::Damaged { .. } => {
             anyhow::Error::new(error).context("cannot recover from this data directory; see `flotilla repair`")

@@ -7,7 +7,7 @@ use crate::{
 ///
 /// # Errors
 /// If the data directory is in use, or cannot be read or written.
-pub async fn repair(config: &Config, accept: bool) -> anyhow::Result<String> {
+pub(crate) async fn repair(config: &Config, accept: bool) -> anyhow::Result<String> {
     let Damage { log, state, kept } = offline::repair(config, accept).await?;
     let mut page = match (log, accept) {
         (None, false) => "The log has no damage.\n".to_owned(),

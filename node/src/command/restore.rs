@@ -52,7 +52,7 @@ const NO_TARGET: &str = "--second copies the blobs to the first store. If that i
 
 /// Metadata to restore.
 #[derive(Clone, Debug, Default)]
-pub struct Wanted {
+pub(crate) struct Wanted {
     /// Id of the cluster; by default, the one that owns the blob store.
     pub cluster: Option<String>,
     /// Log index, time or age; by default, the last moment.
@@ -68,7 +68,7 @@ impl Wanted {
 
 /// Obstacles that a restore may remove.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Allowed {
+pub(crate) struct Allowed {
     /// Take the blob store although its owner answers.
     pub force: bool,
     /// Move the metadata in the data directory into a folder of it.
@@ -77,7 +77,7 @@ pub struct Allowed {
 
 /// Further options of a restore.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Options {
+pub(crate) struct Options {
     /// Read from the second store. A restore copies the blobs from there to the first.
     pub second: bool,
     /// Restore a moment although some of its images lack blobs.
@@ -96,7 +96,12 @@ pub struct Options {
 /// # Errors
 /// If the data directory is not empty, the owner of the store runs, the moment cannot be restored, or images lack blobs and that is
 /// not accepted. An error before the last step changes nothing but the owner of the store; the restore can be repeated then.
-pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed, options: Options) -> anyhow::Result<String> {
+pub(crate) async fn restore(
+    config: &Config,
+    wanted: &Wanted,
+    allowed: Allowed,
+    options: Options,
+) -> anyhow::Result<String> {
     let mut vacant = Vacant::open(config, allowed.set_aside)?;
     let history = if options.second { History::Chosen } else { choose_history(config, wanted).await? };
     let is_second_newer = history == History::InSecondStore;
@@ -259,7 +264,7 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed, options
 ///
 /// # Errors
 /// If the blob store cannot be read.
-pub async fn list(config: &Config, options: Options) -> anyhow::Result<String> {
+pub(crate) async fn list(config: &Config, options: Options) -> anyhow::Result<String> {
     let blobs = open_chosen(config, options).await?;
     let owner = Marker::read(&*blobs).await?;
     let archives = Archive::list(&blobs).await?;
@@ -304,7 +309,7 @@ fn before_window(config: &Config, point: Point) -> Option<String> {
 }
 
 /// Result of a drill.
-pub struct Drilled {
+pub(crate) struct Drilled {
     /// Text for the operator.
     pub page: String,
     /// False if something is missing or damaged.
@@ -315,7 +320,12 @@ pub struct Drilled {
 ///
 /// # Errors
 /// If the moment cannot be restored, or the blob store cannot be read.
-pub async fn rehearse(config: &Config, wanted: &Wanted, hash: bool, options: Options) -> anyhow::Result<Drilled> {
+pub(crate) async fn rehearse(
+    config: &Config,
+    wanted: &Wanted,
+    hash: bool,
+    options: Options,
+) -> anyhow::Result<Drilled> {
     let (result, verdict) = match run_drill(config, wanted, hash, options).await {
         Ok((drilled, verdict)) => (Ok(drilled), verdict),
         Err(error) => {

@@ -31,7 +31,7 @@ struct Member {
 ///
 /// # Errors
 /// If a store cannot be read, or a node with this configuration would not find its cluster's store.
-pub async fn check_running(config: &Config, ops: &str) -> anyhow::Result<String> {
+pub(crate) async fn check_running(config: &Config, ops: &str) -> anyhow::Result<String> {
     let stores = open_stores(config).await?;
     let first = stores.current();
     let name = first.describe();

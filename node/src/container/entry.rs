@@ -11,7 +11,7 @@ use crate::{command, config};
 use std::{ffi::OsString, os::unix::process::CommandExt as _, path::Path, process::Command};
 
 /// Replaces this process by the one that `arguments` mean. `commands` are those of this program. Returns only after a failure.
-pub fn enter(arguments: Vec<OsString>, commands: &[&str]) -> anyhow::Error {
+pub(crate) fn enter(arguments: Vec<OsString>, commands: &[&str]) -> anyhow::Error {
     let words = complete(arguments, commands);
     let is_registry = Path::new(&words[0]).file_name().is_some_and(|name| name == "registry" || name == "flotilla");
     let serves = is_registry && words.get(1).is_some_and(|word| word == "serve");

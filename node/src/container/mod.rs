@@ -6,8 +6,8 @@ mod folders;
 mod ready;
 mod rights;
 
-pub use entry::enter;
-pub use ready::ready;
+pub(crate) use entry::enter;
+pub(crate) use ready::ready;
 
 /// Variables of this process, as the configuration reads them.
 fn env() -> impl Iterator<Item = (String, String)> {

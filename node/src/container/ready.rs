@@ -28,7 +28,7 @@ const ANSWER_BYTES_MAX: u64 = 16 << 10;
 ///
 /// # Errors
 /// If the node is not ready, or does not answer.
-pub async fn ready(file: Option<PathBuf>) -> anyhow::Result<String> {
+pub(crate) async fn ready(file: Option<PathBuf>) -> anyhow::Result<String> {
     let config =
         config::load(file.or_else(served_file).as_deref(), env()).map_err(|mistakes| anyhow::anyhow!("{mistakes}"))?;
     let answer = timeout(ANSWER_MAX, ask(&config.config.http)).await.unwrap_or_else(|late| Err(late.into()));

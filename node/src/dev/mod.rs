@@ -29,7 +29,7 @@ const READY_MAX: Duration = Duration::from_secs(120);
 
 /// Arguments of `flotilla dev`.
 #[derive(Args, Clone, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// Number of nodes, 1 to 7 [default: the existing number in --data, otherwise 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=7))]
     pub nodes: Option<u16>,
@@ -66,7 +66,7 @@ pub struct Options {
 ///
 /// # Errors
 /// If the data directory is in use, an address is taken, or a node does not become ready (its log's tail is in the text).
-pub async fn run(options: Options) -> anyhow::Result<()> {
+pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let program = std::env::current_exe().context("cannot find the path of this program")?;
     run_program(options, program, stop_signals()?).await
 }

@@ -25,7 +25,7 @@ const OWN_HEADERS: [HeaderName; 5] =
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("flotilla/", env!("CARGO_PKG_VERSION")));
 
 /// An endpoint. All deliveries to it share the count of failures.
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     pub(super) config: config::Endpoint,
     pub(super) metrics: Metrics,
     /// Counts new events.
@@ -78,7 +78,7 @@ impl Endpoint {
     }
 
     /// Sends an event until the receiver accepts it, or until it `is_expired`: otherwise one event could hold up all others forever.
-    pub async fn deliver(&self, body: Bytes, is_expired: impl Fn() -> bool) {
+    pub(crate) async fn deliver(&self, body: Bytes, is_expired: impl Fn() -> bool) {
         let mut backoff = Backoff::new(PAUSE, self.config.backoff);
         while !self.attempt(body.clone()).await {
             if is_expired() {

@@ -11,11 +11,11 @@ use uuid::Uuid;
 use wire::{ActorKind, EventKind};
 
 /// Media type of all blobs.
-pub const BLOB: &str = "application/octet-stream";
+pub(crate) const BLOB: &str = "application/octet-stream";
 
 /// Node that handled a request.
 #[derive(Clone, Debug, Serialize)]
-pub struct Source {
+pub(crate) struct Source {
     /// Its cluster address.
     pub addr: String,
     /// Its ID.
@@ -26,7 +26,7 @@ pub struct Source {
 /// Content that a manifest references.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Reference {
+pub(crate) struct Reference {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     media_type: String,
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -101,7 +101,7 @@ fn is_zero(size: &u64) -> bool {
 }
 
 /// Action of an event, and the media type by which an endpoint can ignore it. `None` if no endpoint gets such events.
-pub fn class(event: &wire::Event) -> Option<(&'static str, &str)> {
+pub(crate) fn class(event: &wire::Event) -> Option<(&'static str, &str)> {
     let of_manifest = event.media_type.as_str();
     Some(match event.kind() {
         EventKind::ChangeSettings => ("settings", ""),
@@ -124,7 +124,7 @@ pub fn class(event: &wire::Event) -> Option<(&'static str, &str)> {
 }
 
 /// Writes the body for an event; `None` if no endpoint gets such events.
-pub fn body(event: &wire::Event, references: &[Reference], source: Source) -> Option<Vec<u8>> {
+pub(crate) fn body(event: &wire::Event, references: &[Reference], source: Source) -> Option<Vec<u8>> {
     Some(body_as(class(event)?, event, references, source))
 }
 
@@ -181,7 +181,7 @@ pub(super) fn name(actor: &wire::Actor) -> &str {
 }
 
 /// Content of a pushed or pulled manifest, in its own order. Empty for other events, and if the manifest has left the trash by now.
-pub fn references(view: &metadata::View, event: &wire::Event) -> Result<Vec<Reference>, metadata::Error> {
+pub(crate) fn references(view: &metadata::View, event: &wire::Event) -> Result<Vec<Reference>, metadata::Error> {
     #[derive(Deserialize)]
     struct Manifest {
         config: Option<Reference>,

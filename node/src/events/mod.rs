@@ -19,16 +19,16 @@ pub(crate) mod namespace;
 mod pull_line;
 mod pulls;
 mod registry_url;
-pub mod settings;
+pub(crate) mod settings;
 mod spool;
 mod start;
 #[cfg(test)]
 mod tests;
 
-pub use envelope::Source;
-pub use pull_line::{Pulled, Requester};
-pub use pulls::Pulls;
-pub(crate) use start::reopen;
+pub(crate) use envelope::Source;
+pub(crate) use pull_line::{Pulled, Requester};
+pub(crate) use pulls::Pulls;
+pub(crate) use start::open;
 
 use crate::{config::Notifications, metadata::MetadataStore, problems::kinds, workers::Supervisor};
 use anyhow::Context;
@@ -44,7 +44,7 @@ use std::{path::Path, sync::Arc};
 
 /// Parts of the node that webhooks use. Cheap to clone.
 #[derive(Clone)]
-pub struct Setup {
+pub(crate) struct Setup {
     /// The metadata.
     pub metadata: Arc<dyn MetadataStore>,
     /// Returns true while this node leads the cluster.
@@ -67,7 +67,7 @@ impl Setup {
 }
 
 /// The endpoints of a node.
-pub struct Webhooks {
+pub(crate) struct Webhooks {
     setup: Setup,
     endpoints: Vec<Arc<Endpoint>>,
     pulls: Option<Pulls>,
@@ -77,18 +77,8 @@ pub struct Webhooks {
 
 impl Webhooks {
     /// Opens the queues for pulls in `directory`, each with at most `size` bytes. `None` if no endpoint is configured.
-    pub fn open(
-        config: &Notifications,
-        directory: &Path,
-        size: u64,
-        setup: Setup,
-        registry: &mut Registry,
-    ) -> anyhow::Result<Option<Self>> {
-        Self::reopen(config, directory, size, setup, registry, None)
-    }
-
-    /// Like [`Webhooks::open`]. Takes over the counters and the queues of `earlier`.
-    fn reopen(
+    /// Takes over the counters and the queues of `earlier`.
+    fn open(
         config: &Notifications,
         directory: &Path,
         size: u64,
@@ -126,12 +116,12 @@ impl Webhooks {
     }
 
     /// Queues for pulls; `None` if no endpoint wants to know about them.
-    pub fn pulls(&self) -> Option<Pulls> {
+    pub(crate) fn pulls(&self) -> Option<Pulls> {
         self.pulls.clone()
     }
 
     /// Starts to send events.
-    pub fn run(&self, supervisor: &Supervisor) {
+    pub(crate) fn run(&self, supervisor: &Supervisor) {
         for endpoint in &self.endpoints {
             let watched = endpoint.clone();
             supervisor.problems().register(kinds::WEBHOOKS, move || watched.problem());

@@ -10,7 +10,7 @@ use flotilla_proto::{
 use std::net::IpAddr;
 
 /// A pulled manifest or blob.
-pub struct Pulled<'a> {
+pub(crate) struct Pulled<'a> {
     /// Name of the repository.
     pub repository: &'a RepositoryName,
     /// Digest of the content.
@@ -23,7 +23,7 @@ pub struct Pulled<'a> {
 
 /// A request and its sender. Unknown texts are empty.
 #[derive(Default)]
-pub struct Requester<'a> {
+pub(crate) struct Requester<'a> {
     /// Its id.
     pub id: &'a str,
     /// Name of the user.

@@ -26,7 +26,7 @@ const LOST: &str = "lost ";
 
 /// Queues of this node. Cheap to clone.
 #[derive(Clone)]
-pub struct Pulls(Arc<[Arc<Queue>]>);
+pub(crate) struct Pulls(Arc<[Arc<Queue>]>);
 
 /// Queue for an endpoint.
 struct Queue {
@@ -75,7 +75,7 @@ impl Pulls {
     }
 
     /// Queues an event for each endpoint that wants it. Never waits: if a queue is full, events are lost.
-    pub fn add(&self, content: &Pulled<'_>, requester: &Requester<'_>) {
+    pub(crate) fn add(&self, content: &Pulled<'_>, requester: &Requester<'_>) {
         let media_type = content.manifest.map_or(envelope::BLOB, |(media_type, _)| media_type);
         for queue in self.0.iter().filter(|queue| queue.endpoint.config.wants("pull", media_type)) {
             queue.endpoint.added.inc();
@@ -98,7 +98,7 @@ impl Pulls {
     }
 
     /// Writes the last events to the disk, for at most `limit`.
-    pub async fn flush(&self, limit: Duration) {
+    pub(crate) async fn flush(&self, limit: Duration) {
         let queues = self.0.clone();
         // If this fails, the process ends without these events.
         let _ = spawn_blocking(move || queues.iter().all(|queue| queue.writer.flush(limit))).await;

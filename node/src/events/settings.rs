@@ -15,7 +15,7 @@ use tokio::time::Instant;
 const GRACE: Duration = Duration::from_secs(3_600);
 
 /// The settings and endpoints of this node's configuration.
-pub struct EventSettings {
+pub(crate) struct EventSettings {
     wanted: wire::ConfigureEvents,
     /// Time since which the state has more than `wanted`.
     surplus: Option<Instant>,
@@ -23,7 +23,7 @@ pub struct EventSettings {
 
 impl EventSettings {
     /// The settings of a node with this configuration.
-    pub fn of(Config { events, notifications, .. }: &Config) -> Self {
+    pub(crate) fn of(Config { events, notifications, .. }: &Config) -> Self {
         let settings = wire::EventSettings { on: events.enabled, keep_ms: millis(events.keep), bytes_max: events.size };
         let endpoints = notifications.endpoints.iter().map(|endpoint| endpoint.name.clone()).collect();
         Self::new(wire::ConfigureEvents { settings: Some(settings), endpoints })

@@ -22,13 +22,13 @@ const POSITION: &str = "position";
 
 /// A place in the queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Position {
+pub(crate) struct Position {
     file: u64,
     offset: u64,
 }
 
 /// Appends whole lines to the queue.
-pub struct Appender {
+pub(crate) struct Appender {
     directory: PathBuf,
     file_bytes_max: usize,
     number: u64,
@@ -40,7 +40,7 @@ pub struct Appender {
 
 impl Appender {
     /// Opens a queue of at most `size` bytes. If an earlier process was killed, there may be an incomplete line.
-    pub fn open(directory: &Path, size: usize, lost: Counter) -> io::Result<Self> {
+    pub(crate) fn open(directory: &Path, size: usize, lost: Counter) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let mut number = files(directory)?.pop().unwrap_or(1);
         let read = load(directory);
@@ -91,7 +91,7 @@ impl Write for Appender {
 }
 
 /// Reads the next lines, each with the position after it. Deletes files that were read completely.
-pub fn read(directory: &Path, from: Position) -> io::Result<Vec<(Position, Vec<u8>)>> {
+pub(crate) fn read(directory: &Path, from: Position) -> io::Result<Vec<(Position, Vec<u8>)>> {
     let mut at = from;
     loop {
         let Some(next) = files(directory)?.into_iter().find(|number| *number > at.file) else {
@@ -139,14 +139,14 @@ fn unread(directory: &Path, number: u64) -> io::Result<u64> {
 }
 
 /// Position from which the reader of an earlier process continues.
-pub fn load(directory: &Path) -> Position {
+pub(crate) fn load(directory: &Path) -> Position {
     let text = fs::read_to_string(directory.join(POSITION)).unwrap_or_default();
     let mut numbers = text.split(' ').map(|number| number.trim().parse().unwrap_or_default());
     Position { file: numbers.next().unwrap_or_default(), offset: numbers.next().unwrap_or_default() }
 }
 
 /// Records the position of the reader.
-pub fn save(directory: &Path, at: Position) -> io::Result<()> {
+pub(crate) fn save(directory: &Path, at: Position) -> io::Result<()> {
     let file =
         OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(directory.join(POSITION))?;
     // The length never changes, so the file is never empty.

@@ -9,13 +9,8 @@ use anyhow::Context;
 use prometheus_client::registry::Registry as MetricsRegistry;
 use std::{fs, sync::Arc};
 
-/// Opens the endpoints, if there are any.
-pub fn open(config: &Config, raft: &Arc<RaftStore>, metrics: &mut MetricsRegistry) -> anyhow::Result<Option<Webhooks>> {
-    reopen(config, raft, metrics, None)
-}
-
-/// Like [`open`], for the successor of `earlier`.
-pub(crate) fn reopen(
+/// Opens the endpoints, if there are any, as the successor of `earlier`.
+pub(crate) fn open(
     config: &Config,
     raft: &Arc<RaftStore>,
     metrics: &mut MetricsRegistry,
@@ -31,7 +26,7 @@ pub(crate) fn reopen(
         include_references: config.notifications.include_references,
     };
     let directory = config.data_dir.join("pulls");
-    let webhooks = Webhooks::reopen(&config.notifications, &directory, config.events.size, setup, metrics, earlier)
+    let webhooks = Webhooks::open(&config.notifications, &directory, config.events.size, setup, metrics, earlier)
         .context("notifications")?;
     Ok(webhooks.map(|webhooks| Webhooks { registry_url: RegistryUrl::new(config), ..webhooks }))
 }

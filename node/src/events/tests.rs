@@ -108,7 +108,7 @@ impl Scene {
             include_references: true,
         };
         let mut metrics = Registry::default();
-        let webhooks = Webhooks::open(&config, directory, 1 << 20, setup, &mut metrics).unwrap().unwrap();
+        let webhooks = Webhooks::open(&config, directory, 1 << 20, setup, &mut metrics, None).unwrap().unwrap();
         Self { metadata, webhooks, metrics }
     }
 

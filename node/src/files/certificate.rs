@@ -9,7 +9,7 @@ use x509_parser::{
 };
 
 /// Parts of a certificate (section 4.1).
-pub struct Certificate<'a> {
+pub(crate) struct Certificate<'a> {
     /// Version of X.509. Only version 3 has extensions.
     pub version: u32,
     /// Name of its owner.
@@ -26,7 +26,7 @@ pub struct Certificate<'a> {
 
 impl<'a> Certificate<'a> {
     /// `None` if the bytes are no certificate in DER.
-    pub fn parse(der: &'a [u8]) -> Option<Self> {
+    pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
         // The certificates in a token come from anybody, so the content of their extensions stays unread.
         let (_, certificate) = X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()?;
         let fields = certificate.tbs_certificate;
@@ -41,7 +41,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// The identifier of the issuer's key, and the serial number.
-    pub fn authority_key_and_serial(der: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+    pub(crate) fn authority_key_and_serial(der: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let key = certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::AuthorityKeyIdentifier(authority) => Some(authority.key_identifier.as_ref()?.0),

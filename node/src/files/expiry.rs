@@ -8,14 +8,14 @@ const DAY: u64 = 24 * 3600;
 
 /// Expiry of one certificate, and the last warning about it.
 #[derive(Debug, Default)]
-pub struct Expiry {
+pub(crate) struct Expiry {
     not_after: Option<u64>,
     said: Option<Nearness>,
 }
 
 /// Time left until a certificate expires. Less time is smaller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Nearness {
+pub(crate) enum Nearness {
     /// The certificate has expired.
     Past,
     /// Less than this number of days is left.
@@ -33,12 +33,12 @@ impl fmt::Display for Nearness {
 
 impl Expiry {
     /// For a certificate that expires at `not_after` in Unix seconds.
-    pub fn of(not_after: Option<u64>) -> Self {
+    pub(crate) fn of(not_after: Option<u64>) -> Self {
         Self { not_after, said: None }
     }
 
     /// Warning that is due at `now`. Each one is returned once.
-    pub fn warning(&mut self, now: u64) -> Option<Nearness> {
+    pub(crate) fn warning(&mut self, now: u64) -> Option<Nearness> {
         let nearness = nearness(self.not_after?, now)?;
         let news = self.said.is_none_or(|said| nearness < said);
         self.said = Some(nearness);

@@ -1,10 +1,10 @@
 //! Files that operators change while the node runs: passwords, keys and certificates. They are loaded again when their content
 //! changes. If it cannot be used, the last usable value is kept.
 
-pub mod certificate;
+pub(crate) mod certificate;
 mod expiry;
-pub mod pem;
-pub mod tls;
+pub(crate) mod pem;
+pub(crate) mod tls;
 
 use anyhow::{Context, anyhow};
 use flotilla_client::text;
@@ -26,19 +26,19 @@ use tokio::{
 use tracing::warn;
 
 /// Time between two checks of the files.
-pub const INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum size of a file with keys or certificates in bytes.
-pub const PEM_BYTES_MAX: u64 = text::FILE_BYTES_MAX;
+pub(crate) const PEM_BYTES_MAX: u64 = text::FILE_BYTES_MAX;
 
 /// Contents of files at one moment, or the errors from reading them.
-pub struct Contents(BTreeMap<PathBuf, io::Result<Vec<u8>>>);
+pub(crate) struct Contents(BTreeMap<PathBuf, io::Result<Vec<u8>>>);
 
 /// Hash to detect changed files without keeping a second copy of the keys in memory.
 pub(crate) type Fingerprint = [u8; 32];
 
 impl Contents {
     /// Reads files of at most `limit` bytes each. Blocks.
-    pub fn read(paths: &[PathBuf], limit: u64) -> Self {
+    pub(crate) fn read(paths: &[PathBuf], limit: u64) -> Self {
         // Opening a pipe would block all later checks of the file.
         let read = |path: &Path| match path.metadata()?.file_type().is_fifo() {
             true => Err(io::Error::other("it is a pipe, which cannot be read again")),
@@ -48,7 +48,7 @@ impl Contents {
     }
 
     /// Parses one of the files. Errors name it.
-    pub fn parse<T>(&self, path: &Path, parse: impl FnOnce(&[u8]) -> anyhow::Result<T>) -> anyhow::Result<T> {
+    pub(crate) fn parse<T>(&self, path: &Path, parse: impl FnOnce(&[u8]) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let parsed = match &self.0[path] {
             Ok(bytes) => parse(bytes),
             Err(error) => Err(io::Error::new(error.kind(), error.to_string()).into()),
@@ -57,7 +57,11 @@ impl Contents {
     }
 
     /// Like [`Contents::parse`], for a text in any encoding that [`text::decode`] knows.
-    pub fn parse_text<T>(&self, path: &Path, parse: impl FnOnce(&str) -> anyhow::Result<T>) -> anyhow::Result<T> {
+    pub(crate) fn parse_text<T>(
+        &self,
+        path: &Path,
+        parse: impl FnOnce(&str) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
         self.parse(path, |bytes| parse(&text::decode(bytes)))
     }
 
@@ -80,15 +84,15 @@ impl Contents {
 }
 
 /// Builds a value from the content of files. Blocks.
-pub type Build<T> = dyn Fn(&Contents) -> anyhow::Result<T> + Send + Sync;
+pub(crate) type Build<T> = dyn Fn(&Contents) -> anyhow::Result<T> + Send + Sync;
 
 /// Tells why changed files are not in force. Clones share the value.
 #[derive(Clone, Debug, Default)]
-pub struct Refusal(Arc<Mutex<Option<String>>>);
+pub(crate) struct Refusal(Arc<Mutex<Option<String>>>);
 
 impl Refusal {
     /// The problem for the status of the node, while there is one.
-    pub fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         let reason = self.0.lock().clone()?;
         Some(format!("a changed file could not be reloaded, so its previous content is still in use: {reason}"))
     }
@@ -99,7 +103,7 @@ impl Refusal {
 }
 
 /// A value that is loaded from files.
-pub struct Watched<T> {
+pub(crate) struct Watched<T> {
     paths: Vec<PathBuf>,
     limit: u64,
     load: Arc<Build<T>>,
@@ -113,7 +117,7 @@ pub struct Watched<T> {
 
 /// Result of a check of the files.
 #[derive(Debug)]
-pub enum Look {
+pub(crate) enum Look {
     /// There is nothing new to report.
     Same,
     /// The changed files were loaded.
@@ -126,7 +130,7 @@ pub enum Look {
 
 impl<T: Send + Sync + 'static> Watched<T> {
     /// Loads files of at most `limit` bytes each for the first time. Blocks.
-    pub fn open(
+    pub(crate) fn open(
         paths: Vec<PathBuf>,
         limit: u64,
         load: impl Fn(&Contents) -> anyhow::Result<T> + Send + Sync + 'static,
@@ -138,7 +142,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
     }
 
     /// Checks the files once.
-    pub async fn look(&mut self) -> Look {
+    pub(crate) async fn look(&mut self) -> Look {
         let (paths, limit, load, loaded) = (self.paths.clone(), self.limit, self.load.clone(), self.loaded);
         let read = spawn_blocking(move || {
             let contents = Contents::read(&paths, limit);
@@ -176,7 +180,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
 }
 
 /// A value whose files are checked before a request uses it, at most once in [`INTERVAL`].
-pub struct OnDemand<T> {
+pub(crate) struct OnDemand<T> {
     /// The value, and the time of the last check.
     last: Arc<Mutex<(Arc<T>, Instant)>>,
     /// Locked during a check of the files.
@@ -192,13 +196,13 @@ impl<T> Clone for OnDemand<T> {
 
 impl<T: Send + Sync + 'static> OnDemand<T> {
     /// Checks `files` from now on.
-    pub fn new(files: Watched<T>) -> Self {
+    pub(crate) fn new(files: Watched<T>) -> Self {
         let last = Mutex::new((files.value.clone(), Instant::now()));
         Self { last: Arc::new(last), refusal: files.refusal.clone(), files: Arc::new(tokio::sync::Mutex::new(files)) }
     }
 
     /// The reason for a refusal of the files, and an endless task that keeps it current while there are no requests.
-    pub fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
+    pub(crate) fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
         let this = self.clone();
         let checks = async move {
             loop {
@@ -212,7 +216,7 @@ impl<T: Send + Sync + 'static> OnDemand<T> {
     /// The value of the current files, or of the last usable ones. If the request is cancelled, the check of the files goes on.
     /// Otherwise clients that disconnect at once could start many checks at the same time.
     #[expect(clippy::disallowed_methods, reason = "a soft stop need not wait for a check")]
-    pub async fn get(&self) -> Arc<T> {
+    pub(crate) async fn get(&self) -> Arc<T> {
         let (last, checked) = self.last();
         if checked.elapsed() < INTERVAL {
             return last;
@@ -231,7 +235,7 @@ impl<T: Send + Sync + 'static> OnDemand<T> {
     }
 
     /// The last value, without a check of the files, and the time of the last check.
-    pub fn last(&self) -> (Arc<T>, Instant) {
+    pub(crate) fn last(&self) -> (Arc<T>, Instant) {
         self.last.lock().clone()
     }
 }

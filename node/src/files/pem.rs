@@ -31,7 +31,7 @@ const NO_CERTIFICATES: [(&str, &str); 5] = [
 ];
 
 /// A certificate chain with the key of its first certificate.
-pub struct Pair {
+pub(crate) struct Pair {
     /// Chain and key.
     pub key: CertifiedKey,
     /// Earliest expiry of a certificate in the chain, in Unix seconds.
@@ -44,7 +44,12 @@ pub struct Pair {
 ///
 /// # Errors
 /// If a file cannot be read or used, or if certificate and key do not match.
-pub fn pair(certificate: &Path, key: &Path, contents: &Contents, provider: &CryptoProvider) -> anyhow::Result<Pair> {
+pub(crate) fn pair(
+    certificate: &Path,
+    key: &Path,
+    contents: &Contents,
+    provider: &CryptoProvider,
+) -> anyhow::Result<Pair> {
     let (file, key_file) = (certificate.display(), key.display());
     let mut chain = certificates(contents, certificate)?;
     let not_after = chain.iter().filter_map(|certificate| Certificate::parse(certificate)?.not_after).min();
@@ -88,7 +93,7 @@ pub fn pair(certificate: &Path, key: &Path, contents: &Contents, provider: &Cryp
 ///
 /// # Errors
 /// If a file cannot be read, or if one of its certificates cannot be used.
-pub fn authorities(paths: &[PathBuf], contents: &Contents) -> anyhow::Result<RootCertStore> {
+pub(crate) fn authorities(paths: &[PathBuf], contents: &Contents) -> anyhow::Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for path in paths {
         for certificate in certificates(contents, path)? {

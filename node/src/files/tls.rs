@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 /// Files of a listener, and the function that builds its settings from them.
-pub struct Source<T> {
+pub(crate) struct Source<T> {
     /// File with the certificate that the listener presents.
     pub certificate: PathBuf,
     /// All files, including this one.
@@ -25,7 +25,7 @@ pub struct Source<T> {
 }
 
 /// TLS settings of a listener.
-pub struct Settings<T> {
+pub(crate) struct Settings<T> {
     /// The settings in the form that handshakes need.
     pub value: T,
     /// Earliest expiry of a certificate in the chain, in Unix seconds.
@@ -38,7 +38,7 @@ pub struct Settings<T> {
 ///
 /// # Errors
 /// If a file cannot be read or used, or if certificate and key do not match.
-pub fn check<T>(source: &Source<T>) -> anyhow::Result<Vec<String>> {
+pub(crate) fn check<T>(source: &Source<T>) -> anyhow::Result<Vec<String>> {
     let Settings { not_after, mut flaws, .. } = (source.build)(&Contents::read(&source.paths, PEM_BYTES_MAX))?;
     let nearness = Expiry::of(not_after).warning(clock::wall_ms() / 1000);
     flaws.extend(nearness.map(|nearness| format!("{}: {nearness}", source.certificate.display())));
@@ -47,7 +47,7 @@ pub fn check<T>(source: &Source<T>) -> anyhow::Result<Vec<String>> {
 
 /// Detects changed files and publishes new settings. They replace the old ones as a whole, including resumable sessions: a client
 /// that was admitted by a removed CA must authenticate again.
-pub struct Reloader<T> {
+pub(crate) struct Reloader<T> {
     certificate: PathBuf,
     files: Watched<Settings<T>>,
     metrics: Metrics,
@@ -60,7 +60,7 @@ impl<T: Send + Sync + 'static> Reloader<T> {
     ///
     /// # Errors
     /// As for [`check`].
-    pub fn new(source: Source<T>, metrics: Metrics) -> anyhow::Result<Self> {
+    pub(crate) fn new(source: Source<T>, metrics: Metrics) -> anyhow::Result<Self> {
         let Source { certificate, paths, build } = source;
         let files = Watched::open(paths, PEM_BYTES_MAX, move |contents| {
             let settings = build(contents)?;
@@ -74,17 +74,17 @@ impl<T: Send + Sync + 'static> Reloader<T> {
     }
 
     /// Current settings, and all later ones.
-    pub fn subscribe(&self) -> watch::Receiver<Arc<Settings<T>>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Settings<T>>> {
         self.current.subscribe()
     }
 
     /// The reason for a refusal of changed files.
-    pub fn refusal(&self) -> Refusal {
+    pub(crate) fn refusal(&self) -> Refusal {
         self.files.refusal.clone()
     }
 
     /// Checks the files periodically until `stop`.
-    pub async fn run(mut self, stop: CancellationToken) {
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
         let looks = async {
             loop {
                 self.warn();
@@ -105,7 +105,7 @@ impl<T: Send + Sync + 'static> Reloader<T> {
     }
 
     /// Checks the files once.
-    pub async fn look(&mut self) -> Look {
+    pub(crate) async fn look(&mut self) -> Look {
         let found = self.files.look().await;
         match found {
             Look::Same | Look::Unsettled => {}
@@ -137,7 +137,7 @@ impl<T: Send + Sync + 'static> Reloader<T> {
 
 /// Metrics of the TLS files of one listener. Clones share the values.
 #[derive(Clone, Debug, Default)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     reloads: Family<[(&'static str, &'static str); 1], Counter>,
     expiry: Gauge,
     lifetime: Gauge,
@@ -145,7 +145,7 @@ pub struct Metrics {
 
 impl Metrics {
     /// Registers the metrics with names that begin with `prefix`.
-    pub fn new(registry: &mut Registry, prefix: &str) -> Self {
+    pub(crate) fn new(registry: &mut Registry, prefix: &str) -> Self {
         let metrics = Self::default();
         for result in ["replaced", "refused"] {
             drop(metrics.reloads.get_or_create(&[("result", result)]));
@@ -176,7 +176,7 @@ impl Metrics {
     }
 
     /// Sets the expiry of the certificate, in Unix seconds.
-    pub fn serves(&self, not_after: Option<u64>) {
+    pub(crate) fn serves(&self, not_after: Option<u64>) {
         self.expiry.set(not_after.and_then(|seconds| i64::try_from(seconds).ok()).unwrap_or_default());
     }
 }

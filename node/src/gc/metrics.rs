@@ -5,13 +5,13 @@ macro_rules! counters {
     ($($field:ident: $name:literal, $help:literal;)*) => {
         /// Metrics of garbage collection on this node, `flotilla_gc_*`. Clones share the counters.
         #[derive(Clone, Debug, Default)]
-        pub struct Metrics {
+        pub(crate) struct Metrics {
             $(pub(super) $field: Counter,)*
         }
 
         impl Metrics {
             /// Registers the metrics with `registry`.
-            pub fn register(registry: &mut Registry) -> Self {
+            pub(crate) fn register(registry: &mut Registry) -> Self {
                 let all = Self::default();
                 let room = registry.sub_registry_with_prefix("flotilla_gc");
                 $(room.register($name, $help, all.$field.clone());)*

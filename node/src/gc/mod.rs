@@ -26,17 +26,17 @@ mod reading;
 mod recount;
 mod rehash;
 mod scrub;
-pub mod settings;
+pub(crate) mod settings;
 mod share;
 mod sweep;
 #[cfg(test)]
 mod tests;
-pub mod verify;
+pub(crate) mod verify;
 
 pub(crate) use delete::delete_now;
 pub(crate) use foreign_layers::collect_links;
-pub use metrics::Metrics;
-pub use share::{Share, ShareOf};
+pub(crate) use metrics::Metrics;
+pub(crate) use share::{Share, ShareOf};
 #[cfg(test)]
 pub(crate) use tests::settle;
 
@@ -62,7 +62,7 @@ const REHASH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Stores, settings and metrics that the workers share.
 #[derive(Clone)]
-pub struct Setup {
+pub(crate) struct Setup {
     /// Replicated metadata.
     pub metadata: Arc<dyn MetadataStore>,
     /// Blob store.
@@ -82,7 +82,7 @@ pub struct Setup {
 }
 
 /// Starts all workers of garbage collection.
-pub fn run(supervisor: &Supervisor, setup: &Setup) {
+pub(crate) fn run(supervisor: &Supervisor, setup: &Setup) {
     supervisor.run(Shorten::<queues::Links>::new(setup.clone()), INTERVAL);
     supervisor.run(Shorten::<queues::Manifests>::new(setup.clone()), INTERVAL);
     supervisor.run(Shorten::<queues::Trash>::new(setup.clone()), INTERVAL);

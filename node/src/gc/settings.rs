@@ -10,11 +10,11 @@ use flotilla_proto::{metadata::HOUR_MS, wire::metadata as wire};
 use std::time::Duration;
 
 /// The delays of this node's configuration.
-pub struct Delays(pub(crate) wire::GcDelays);
+pub(crate) struct Delays(pub(crate) wire::GcDelays);
 
 impl Delays {
     /// The delays of the section `gc`.
-    pub fn of(gc: &Gc) -> Self {
+    pub(crate) fn of(gc: &Gc) -> Self {
         Self(wire::GcDelays {
             grace_ms: millis(gc.grace),
             promise_ms: millis(gc.promise),

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 /// This node's share of the keys to delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Share {
+pub(crate) struct Share {
     /// Position of this node among the members, from 0.
     pub index: usize,
     /// Number of members.
@@ -12,11 +12,11 @@ pub struct Share {
 }
 
 /// Function that returns the current share; `None` while this node is not a member.
-pub type ShareOf = Arc<dyn Fn() -> Option<Share> + Send + Sync>;
+pub(crate) type ShareOf = Arc<dyn Fn() -> Option<Share> + Send + Sync>;
 
 impl Share {
     /// Share of the node `me` among `members`.
-    pub fn among(me: u64, members: impl IntoIterator<Item = u64>, leads: bool) -> Option<Self> {
+    pub(crate) fn among(me: u64, members: impl IntoIterator<Item = u64>, leads: bool) -> Option<Self> {
         let mut members: Vec<u64> = members.into_iter().collect();
         members.sort_unstable();
         members.dedup();

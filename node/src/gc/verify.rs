@@ -48,7 +48,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const SHOWN_EVERY: Duration = Duration::from_millis(200);
 
 /// Runs one verification at a time.
-pub struct Verifier {
+pub(crate) struct Verifier {
     run: Arc<Run>,
     lifecycle: Lifecycle,
 }
@@ -65,12 +65,7 @@ struct Run {
 }
 
 impl Verifier {
-    /// Verifier for this metadata and store.
-    pub fn new(metadata: Arc<dyn MetadataStore>, store: Arc<dyn BlobStore>, lifecycle: Lifecycle) -> Self {
-        Self::with_backups(metadata, store, None, lifecycle)
-    }
-
-    pub(crate) fn with_backups(
+    pub(crate) fn new(
         metadata: Arc<dyn MetadataStore>,
         store: Arc<dyn BlobStore>,
         backups: Option<Arc<dyn Backups>>,
@@ -86,12 +81,12 @@ impl Verifier {
     }
 
     /// Progress of the current verification, or result of the last one.
-    pub fn look(&self) -> Verification {
+    pub(crate) fn look(&self) -> Verification {
         self.run.seen().clone()
     }
 
     /// Starts a verification, unless one is running. It ends by itself, or when the node drains.
-    pub fn start(&self, verify: Verify) -> Result<Verification, Refused> {
+    pub(crate) fn start(&self, verify: Verify) -> Result<Verification, Refused> {
         let hash = verify.hash;
         if verify.rate == Some(0) {
             return Err(Refused("the rate must be at least 1 byte per second".to_owned()));

@@ -12,7 +12,6 @@ mod tests;
 mod watch;
 
 use crate::{
-    blobstore::BlobStore,
     config::{self, Pace},
     lifecycle::Lifecycle,
     stores::monitor::Monitors,
@@ -56,29 +55,17 @@ struct Failure {
 }
 
 /// Checks that are ready to run.
-pub struct Checks(Vec<(String, Probe, Pace)>);
+pub(crate) struct Checks(Vec<(String, Probe, Pace)>);
 
 impl Checks {
     /// The checks of a configuration. `driver` is the name of its storage driver.
     ///
     /// # Errors
     /// If the settings of an HTTP check are invalid.
-    pub fn new(config: &config::Health, driver: &str, blobs: &Arc<dyn BlobStore>) -> anyhow::Result<Self> {
-        Self::with_storage_probe(config, driver, |_| Probe::Storage(blobs.clone()))
-    }
-
-    /// The same for a node, whose monitors read the store anyway.
-    pub(crate) fn monitored(config: &config::Health, driver: &str, monitors: &Monitors) -> anyhow::Result<Self> {
+    pub(crate) fn new(config: &config::Health, driver: &str, monitors: &Monitors) -> anyhow::Result<Self> {
         // With half the interval, no report counts twice towards the threshold.
-        Self::with_storage_probe(config, driver, |pace| Probe::Monitored(monitors.clone(), pace.interval / 2))
-    }
-
-    fn with_storage_probe(
-        config: &config::Health,
-        driver: &str,
-        probe: impl Fn(Pace) -> Probe,
-    ) -> anyhow::Result<Self> {
-        let storage = |pace| (format!("storagedriver_{driver}"), probe(pace), pace);
+        let storage =
+            |pace: Pace| (format!("storagedriver_{driver}"), Probe::Storage(monitors.clone(), pace.interval / 2), pace);
         let mut checks: Vec<_> = config.storage.map(storage).into_iter().collect();
         for check in &config.checks {
             checks.push((check.name.clone(), Probe::new(check)?, check.pace));
@@ -89,7 +76,7 @@ impl Checks {
 
 /// Results of the checks. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Health(Arc<Inner>);
+pub(crate) struct Health(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -101,12 +88,12 @@ struct Inner {
 
 impl Health {
     /// Starts without failed checks.
-    pub fn new(registry: &mut Registry) -> Self {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
         Self(Arc::new(Inner { metrics: Metrics::register(registry), ..Inner::default() }))
     }
 
     /// Runs each check in a task of its own, until the node begins to shut down.
-    pub fn run(&self, checks: Checks, lifecycle: &Lifecycle) {
+    pub(crate) fn run(&self, checks: Checks, lifecycle: &Lifecycle) {
         for (name, probe, pace) in checks.0 {
             let watch = Watch { name, probe, pace, health: self.clone() };
             let stop = lifecycle.draining().clone();
@@ -115,17 +102,17 @@ impl Health {
     }
 
     /// True if the node must refuse requests because a check fails.
-    pub fn is_out(&self) -> bool {
+    pub(crate) fn is_out(&self) -> bool {
         self.0.out.load(Relaxed) > 0
     }
 
     /// Names and messages of the failing checks. They may contain addresses and paths, so only operators may see them.
-    pub fn failures(&self) -> BTreeMap<String, String> {
+    pub(crate) fn failures(&self) -> BTreeMap<String, String> {
         self.lock().iter().map(|(name, failure)| (name.clone(), failure.message.clone())).collect()
     }
 
     /// Kinds of the failing checks that make the node refuse requests, like `http, tcp`. Anybody may see them.
-    pub fn kinds_out(&self) -> String {
+    pub(crate) fn kinds_out(&self) -> String {
         let failures = self.lock();
         let fails = |kind: &Kind| kind.takes_out() && failures.values().any(|failure| failure.kind == *kind);
         Kind::ALL.into_iter().filter(fails).map(Kind::label).collect::<Vec<_>>().join(", ")

@@ -1,8 +1,8 @@
 //! Targets of the health checks.
 
 use super::{Kind, http};
-use crate::{blobstore::BlobStore, config, stores::monitor::Monitors};
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use crate::{config, stores::monitor::Monitors};
+use std::{path::PathBuf, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
 const NO_MARKER: &str = "the marker flotilla.json is missing";
@@ -14,10 +14,8 @@ pub(super) enum Probe {
     Http(http::Target),
     /// Passes if the address accepts a connection.
     Tcp(String),
-    /// Passes if the marker can be read.
-    Storage(Arc<dyn BlobStore>),
-    /// The same, by a report of the primary's monitor that is at most this old.
-    Monitored(Monitors, Duration),
+    /// Passes if the marker can be read, by a report of the primary's monitor that is at most this old.
+    Storage(Monitors, Duration),
 }
 
 impl Probe {
@@ -34,7 +32,7 @@ impl Probe {
             Self::File(_) => Kind::File,
             Self::Http(_) => Kind::Http,
             Self::Tcp(_) => Kind::Tcp,
-            Self::Storage(_) | Self::Monitored(..) => Kind::Storage,
+            Self::Storage(..) => Kind::Storage,
         }
     }
 
@@ -42,7 +40,7 @@ impl Probe {
     /// caller keeps waiting for them. The other checks apply the limit themselves.
     pub(super) fn patience(&self, limit: Duration) -> Duration {
         match self {
-            Self::File(_) | Self::Storage(_) | Self::Monitored(..) => limit,
+            Self::File(_) | Self::Storage(..) => limit,
             Self::Http(_) | Self::Tcp(_) => Duration::MAX,
         }
     }
@@ -61,18 +59,13 @@ impl Probe {
                 Ok(_) => Ok(()),
                 Err(error) => Err(format!("cannot connect: {error}")),
             },
-            Self::Monitored(monitors, age_max) => {
+            Self::Storage(monitors, age_max) => {
                 let report = monitors.recent_report(monitors.stores().primary_id(), *age_max).await;
                 match report.failure {
                     Some(failure) => Err(failure),
                     None => report.marker.map(drop).ok_or_else(|| NO_MARKER.to_owned()),
                 }
             }
-            Self::Storage(blobs) => match blobs.read_marker().await {
-                Ok(Some(_)) => Ok(()),
-                Ok(None) => Err(NO_MARKER.to_owned()),
-                Err(error) => Err(format!("{:#}", anyhow::Error::new(error))),
-            },
         }
     }
 }

@@ -1,6 +1,7 @@
 use super::*;
 use crate::blobstore::memory::Memory;
 use crate::config::{Check, Checked, HttpService};
+use crate::stores::roles::Stores;
 use bytes::Bytes;
 use std::{
     path::PathBuf,
@@ -21,9 +22,9 @@ fn pace(threshold: u32) -> Pace {
 fn running(check: Option<(&str, Checked, u32)>, store: Option<u32>, blobs: &Memory) -> (Health, Lifecycle) {
     let checks = check.map(|(name, what, threshold)| Check { name: name.into(), what, pace: pace(threshold) });
     let config = config::Health { storage: store.map(pace), checks: checks.into_iter().collect(), disk_free: 15 };
-    let blobs: Arc<dyn BlobStore> = Arc::new(blobs.clone());
+    let monitors = Monitors::new(Stores::single(Arc::new(blobs.clone())));
     let (health, lifecycle) = (Health::default(), Lifecycle::new());
-    health.run(Checks::new(&config, "s3", &blobs).unwrap(), &lifecycle);
+    health.run(Checks::new(&config, "s3", &monitors).unwrap(), &lifecycle);
     (health, lifecycle)
 }
 

@@ -11,7 +11,7 @@ pub(super) const CLIENT_GONE: u16 = 499;
 
 /// Destination of the access log.
 #[derive(Clone)]
-pub enum AccessLog {
+pub(crate) enum AccessLog {
     /// No access log.
     Off,
     /// Events in the process's log, with the target `access`.
@@ -25,7 +25,7 @@ impl AccessLog {
     ///
     /// # Errors
     /// If the thread that writes lines cannot be started.
-    pub fn open(config: config::AccessLog) -> std::io::Result<Self> {
+    pub(crate) fn open(config: config::AccessLog) -> std::io::Result<Self> {
         Ok(match config {
             config::AccessLog::Off => Self::Off,
             config::AccessLog::Structured => Self::Structured,
@@ -34,7 +34,7 @@ impl AccessLog {
     }
 
     /// Waits until all logged lines are written, but not longer than `limit`.
-    pub fn flush(&self, limit: Duration) {
+    pub(crate) fn flush(&self, limit: Duration) {
         if let Self::Combined(writer) = self {
             writer.flush(limit);
         }

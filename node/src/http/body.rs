@@ -31,7 +31,7 @@ const DRAIN_BYTES_MAX: usize = 1 << 20;
 const DRAIN_LIMIT: Duration = Duration::from_secs(2);
 
 /// A response body.
-pub enum Body {
+pub(crate) enum Body {
     /// No bytes.
     Empty,
     /// Bytes in memory; `None` once they are sent.
@@ -83,7 +83,7 @@ impl http_body::Body for Body {
 
 /// A request body. Handlers read it as a stream; the unread rest can be discarded afterwards.
 #[derive(Clone)]
-pub struct RequestBody(Arc<Shared>);
+pub(crate) struct RequestBody(Arc<Shared>);
 
 struct Shared {
     reader: Mutex<BodyReader>,
@@ -143,19 +143,19 @@ impl Pace {
 
 impl RequestBody {
     /// Wraps hyper's body. The client must send at least 1 KiB in every interval of length `progress`.
-    pub fn new(incoming: Incoming, progress: Duration) -> Self {
+    pub(crate) fn new(incoming: Incoming, progress: Duration) -> Self {
         let reader = Mutex::new(BodyReader { incoming, pace: Pace::default() });
         let (received, [ended, late, broken, failed]) = (AtomicU64::new(0), [false; 4].map(AtomicBool::new));
         Self(Arc::new(Shared { reader, received, ended, late, broken, failed, progress }))
     }
 
     /// The body as a stream for the registry.
-    pub fn stream(&self) -> registry::Body {
+    pub(crate) fn stream(&self) -> registry::Body {
         self.clone().boxed()
     }
 
     /// Reads the whole body, which may have at most `limit` bytes.
-    pub async fn collect(&self, limit: usize) -> Result<Bytes, CollectError> {
+    pub(crate) async fn collect(&self, limit: usize) -> Result<Bytes, CollectError> {
         self.reserve(limit as u64).await.map_err(|refusal| CollectError::Incomplete(refusal.into()))?;
         let whole = timeout(self.0.progress * 2, self.clone().pieces(limit)).await;
         whole.unwrap_or_else(|_| Err(CollectError::Incomplete(self.give_up())))
@@ -178,12 +178,12 @@ impl RequestBody {
     }
 
     /// True if the body arrived too slowly.
-    pub fn is_late(&self) -> bool {
+    pub(crate) fn is_late(&self) -> bool {
         self.0.late.load(Ordering::Relaxed)
     }
 
     /// True if the client disconnected before the end of the body.
-    pub fn is_broken(&self) -> bool {
+    pub(crate) fn is_broken(&self) -> bool {
         self.0.broken.load(Ordering::Relaxed)
     }
 
@@ -193,13 +193,13 @@ impl RequestBody {
     }
 
     /// Discards the rest of the body, whatever its length. Returns true if the connection can be reused.
-    pub async fn skip(mut self) -> bool {
+    pub(crate) async fn skip(mut self) -> bool {
         while let Some(Ok(_)) = self.next().await {}
         self.is_end()
     }
 
     /// Like [`RequestBody::skip`], but gives up after 1 MiB or 2 seconds.
-    pub async fn drain(self) -> bool {
+    pub(crate) async fn drain(self) -> bool {
         self.drain_within(DRAIN_BYTES_MAX).await
     }
 
@@ -224,12 +224,12 @@ impl RequestBody {
     }
 
     /// Bytes read so far.
-    pub fn received(&self) -> u64 {
+    pub(crate) fn received(&self) -> u64 {
         self.0.received.load(Ordering::Relaxed)
     }
 
     /// True if the whole body was read, so that the next request can follow on the connection.
-    pub fn is_end(&self) -> bool {
+    pub(crate) fn is_end(&self) -> bool {
         if self.0.failed.load(Ordering::Relaxed) {
             return false; // hyper reports that a failed body has ended
         }
@@ -282,7 +282,7 @@ fn is_malformed(error: &hyper::Error) -> bool {
 
 /// Error of [`RequestBody::collect`].
 #[derive(Debug)]
-pub enum CollectError {
+pub(crate) enum CollectError {
     /// The body is longer than allowed.
     TooLarge,
     /// The client disconnected or was too slow.

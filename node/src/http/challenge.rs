@@ -14,7 +14,7 @@ use http::{Method, Response, StatusCode, header, request::Parts};
 use serde_json::{Value, json};
 
 /// Permissions that a request to `endpoint` needs, as scopes of a token.
-pub fn wanted(endpoint: &Endpoint, head: &Parts) -> Vec<Resource> {
+pub(crate) fn wanted(endpoint: &Endpoint, head: &Parts) -> Vec<Resource> {
     let Some(name) = endpoint.repository() else {
         return match endpoint {
             Endpoint::Catalog => vec![Resource::catalog()],

@@ -6,7 +6,7 @@ use flotilla_proto::oci::Digest;
 use http::{HeaderMap, HeaderName, header};
 
 /// True if a read must send the content, false if it must answer 304. A failed `If-Match` is an error (412).
-pub fn must_send(fields: &HeaderMap, digest: &Digest) -> Result<bool, Error> {
+pub(crate) fn must_send(fields: &HeaderMap, digest: &Digest) -> Result<bool, Error> {
     if lists(fields, &header::IF_MATCH, Some(digest)) == Some(false) {
         return Err(registry::Error::PreconditionFailed.into());
     }
@@ -14,19 +14,19 @@ pub fn must_send(fields: &HeaderMap, digest: &Digest) -> Result<bool, Error> {
 }
 
 /// True if the request has a condition.
-pub fn has_any(fields: &HeaderMap) -> bool {
+pub(crate) fn has_any(fields: &HeaderMap) -> bool {
     fields.contains_key(header::IF_MATCH) || fields.contains_key(header::IF_NONE_MATCH)
 }
 
 /// True if the conditions allow replacing `current`, the present content.
-pub fn permit_write(fields: &HeaderMap, current: Option<&Digest>) -> bool {
+pub(crate) fn permit_write(fields: &HeaderMap, current: Option<&Digest>) -> bool {
     lists(fields, &header::IF_MATCH, current) != Some(false)
         && lists(fields, &header::IF_NONE_MATCH, current) != Some(true)
 }
 
 /// True if a `Range` may be answered with a part: `If-Range` is absent or names the present content. A date never matches,
 /// because blobs have none.
-pub fn range_applies(fields: &HeaderMap, digest: &Digest) -> bool {
+pub(crate) fn range_applies(fields: &HeaderMap, digest: &Digest) -> bool {
     let mut values = fields.get_all(header::IF_RANGE).iter();
     match (values.next(), values.next()) {
         (None, _) => true,

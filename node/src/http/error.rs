@@ -15,7 +15,7 @@ const RETRY_AFTER: HeaderValue = HeaderValue::from_static("5");
 
 /// Error of a request.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// The path matches no endpoint.
     #[error(transparent)]
     Path(#[from] PathError),
@@ -161,12 +161,12 @@ struct Entry<'a> {
 }
 
 /// Response that reports `error` to the client.
-pub fn respond(error: &Error) -> Response<Body> {
+pub(crate) fn respond(error: &Error) -> Response<Body> {
     respond_with(error, None)
 }
 
 /// Like [`respond`], with this `detail` unless the error has its own.
-pub fn respond_with(error: &Error, detail: Option<serde_json::Value>) -> Response<Body> {
+pub(crate) fn respond_with(error: &Error, detail: Option<serde_json::Value>) -> Response<Body> {
     respond_saying(error, &message(error, classify(error).0), detail)
 }
 
@@ -201,7 +201,7 @@ pub(super) fn respond_saying(error: &Error, text: &str, detail: Option<serde_jso
 }
 
 /// Status and error code of an error.
-pub fn classify(error: &Error) -> (StatusCode, ErrorCode) {
+pub(crate) fn classify(error: &Error) -> (StatusCode, ErrorCode) {
     match error {
         Error::Path(error) => path(error),
         Error::Method { .. } | Error::ReadOnly { .. } => (StatusCode::METHOD_NOT_ALLOWED, ErrorCode::Unsupported),
@@ -251,7 +251,7 @@ pub fn classify(error: &Error) -> (StatusCode, ErrorCode) {
 }
 
 /// True if other credentials might help.
-pub fn is_about_caller(error: &Error) -> bool {
+pub(crate) fn is_about_caller(error: &Error) -> bool {
     use auth::NotVerified::{Ended, Token, Wrong};
     matches!(
         error,
@@ -270,7 +270,7 @@ pub fn is_about_caller(error: &Error) -> bool {
 const WRITE_REFUSED: (StatusCode, ErrorCode) = (StatusCode::FORBIDDEN, ErrorCode::Denied);
 
 /// Message for clients about an error that only the operator of the registry can fix. `None` for all other errors.
-pub fn operators_task(error: &Error) -> Option<&'static str> {
+pub(crate) fn operators_task(error: &Error) -> Option<&'static str> {
     let Error::Registry(error) = error else { return None };
     match error {
         registry::Error::Metadata(metadata::Error::Full) => {
@@ -372,7 +372,7 @@ fn path(error: &PathError) -> (StatusCode, ErrorCode) {
 }
 
 /// Message for the client. Details of server errors are only logged.
-pub fn message(error: &Error, status: StatusCode) -> String {
+pub(crate) fn message(error: &Error, status: StatusCode) -> String {
     let is_public = match error {
         Error::Upstream(error, _) => !matches!(error, proxy::Error::Registry(_)),
         _ => matches!(
@@ -410,7 +410,7 @@ fn document(error: &Error, text: &str, code: ErrorCode, detail: Option<serde_jso
 }
 
 /// Logs an error that a client gets with this status.
-pub fn report(error: &Error, status: StatusCode) {
+pub(crate) fn report(error: &Error, status: StatusCode) {
     if let Some(task) = operators_task(error) {
         error!("{task}: {}", with_causes(error));
     } else if !status.is_server_error() {
@@ -423,7 +423,7 @@ pub fn report(error: &Error, status: StatusCode) {
 }
 
 /// The error and its causes in one line.
-pub fn with_causes(error: &dyn std::error::Error) -> String {
+pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     for cause in successors(error.source(), |cause| cause.source()) {
         let more = cause.to_string();
@@ -436,7 +436,7 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
 
 /// Reason for refusing a request before it is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     /// Not HTTP, or framed in a way that other servers may parse differently.
     #[error("the request is not valid HTTP")]
     Malformed,

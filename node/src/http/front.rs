@@ -29,7 +29,7 @@ use tokio::sync::watch;
 
 /// The public HTTP server. Cheap to clone.
 #[derive(Clone)]
-pub struct Front(Arc<Inner>, Remotes);
+pub(crate) struct Front(Arc<Inner>, Remotes);
 
 /// The components that can be replaced while the server runs.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ struct Remotes {
 }
 
 /// Components and settings of a [`Front`].
-pub struct Setup {
+pub(crate) struct Setup {
     /// The operations of the registry.
     pub registry: Registry,
     /// Images of other registries.
@@ -70,7 +70,8 @@ pub struct Setup {
 
 impl Setup {
     /// Default setup: everyone has full access, there is no path prefix and no access log, and the limits are the default ones.
-    pub fn new(registry: Registry, readiness: watch::Receiver<Readiness>, metrics: Metrics) -> Self {
+    #[cfg(test)]
+    pub(crate) fn new(registry: Registry, readiness: watch::Receiver<Readiness>, metrics: Metrics) -> Self {
         let (access, limits) = (Arc::new(Access::open()), Limits::default());
         let (access_log, origins, headers) = (AccessLog::Off, Origins::default(), HeaderMap::new());
         let (proxy, health, audit, pulls) = (None, Health::default(), None, None);

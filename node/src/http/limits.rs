@@ -16,7 +16,7 @@ pub(super) const HEADERS_MAX: usize = 100;
 
 /// Limits of one listener.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// Maximum number of open connections. Further ones get a 503 and are closed.
     pub connections: usize,
     /// Maximum number of requests with unfinished responses. Further ones get a 503.

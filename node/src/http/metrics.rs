@@ -25,7 +25,7 @@ pub(super) struct Answered<'a> {
 
 /// Metrics of the HTTP server. Clones share the values.
 #[derive(Clone, Debug)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     requests: Arc<Requests>,
     sent: Counter,
     uploaded: Counter,
@@ -36,7 +36,7 @@ pub struct Metrics {
 
 impl Metrics {
     /// Registers the metrics.
-    pub fn new(registry: &mut Registry) -> Self {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
         let metrics = Self {
             requests: Arc::default(),
             sent: Counter::default(),

@@ -5,12 +5,12 @@
 
 mod access_log;
 mod admission;
-pub mod audit;
-pub mod body;
+pub(crate) mod audit;
+pub(crate) mod body;
 mod challenge;
 mod conditions;
-pub mod connection;
-pub mod error;
+pub(crate) mod connection;
+pub(crate) mod error;
 mod exchange;
 mod forwarded;
 mod front;
@@ -19,8 +19,8 @@ mod limits;
 mod metrics;
 mod multipart;
 mod ollama;
-pub mod ops;
-pub mod origin;
+pub(crate) mod ops;
+pub(crate) mod origin;
 mod query;
 mod range;
 mod record;
@@ -36,16 +36,16 @@ mod trust;
 mod v2;
 mod web;
 
-pub use access_log::AccessLog;
+pub(crate) use access_log::AccessLog;
 pub(crate) use connection::header_case::HeaderCase;
-pub use connection::{client::Client, listener::Listener};
-pub use front::{Front, Setup};
-pub use limits::Limits;
-pub use metrics::Metrics;
-pub use ops::Ops;
-pub use origin::{Origin, Origins};
+pub(crate) use connection::{client::Client, listener::Listener};
+pub(crate) use front::{Front, Setup};
+pub(crate) use limits::Limits;
+pub(crate) use metrics::Metrics;
+pub(crate) use ops::Ops;
+pub(crate) use origin::{Origin, Origins};
 pub(crate) use stateless::StatelessFront;
-pub use web::Web;
+pub(crate) use web::Web;
 
 #[cfg(test)]
 mod tests;

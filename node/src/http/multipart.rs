@@ -5,7 +5,7 @@ use std::ops::Range;
 use uuid::Uuid;
 
 /// Framing of several ranges of a blob. It needs memory per range, not per byte.
-pub struct Multipart {
+pub(crate) struct Multipart {
     /// Value of `Content-Type`.
     pub content_type: String,
     /// Boundary and headers before the bytes of each range.
@@ -18,7 +18,7 @@ pub struct Multipart {
 
 impl Multipart {
     /// Frames `parts` of a blob of `size` bytes and `media_type`.
-    pub fn new(parts: &[Range<u64>], size: u64, media_type: &str) -> Self {
+    pub(crate) fn new(parts: &[Range<u64>], size: u64, media_type: &str) -> Self {
         // Random, so that nobody can create content that contains it.
         let boundary = Uuid::new_v4().simple().to_string();
         let head = |part: &Range<u64>| {

@@ -4,7 +4,7 @@ use super::{body::Body, error::Error, headers, route::single_slashes};
 use crate::{
     health::Health,
     lifecycle::Readiness,
-    telemetry::exposition::{Format, page_of},
+    telemetry::exposition::{Format, page},
 };
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
@@ -20,7 +20,7 @@ const NO_PROFILES: &str = "no profiles: this server is not written in Go; use it
 
 /// Handler of the ops address. Cheap to clone.
 #[derive(Clone)]
-pub struct Ops {
+pub(crate) struct Ops {
     readiness: watch::Receiver<Readiness>,
     health: Health,
     metrics: Arc<Registry>,
@@ -34,7 +34,7 @@ pub struct Ops {
 
 impl Ops {
     /// Creates the handler. It serves metrics at `metrics_path`, if that is set.
-    pub fn new(
+    pub(crate) fn new(
         readiness: watch::Receiver<Readiness>,
         health: Health,
         metrics: Arc<Registry>,
@@ -59,7 +59,7 @@ impl Ops {
     }
 
     /// Answers one request.
-    pub async fn handle(self, request: Request<Incoming>) -> Response<Body> {
+    pub(crate) async fn handle(self, request: Request<Incoming>) -> Response<Body> {
         let path = request.uri().path();
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             return text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD");
@@ -79,7 +79,7 @@ impl Ops {
         let format = Format::for_accept(accept);
         let more = (self.more_metrics)();
         let registries: Vec<&Registry> = std::iter::once(&self.metrics).chain(&more).map(Arc::as_ref).collect();
-        match page_of(&registries, format) {
+        match page(&registries, format) {
             Ok(page) => {
                 let mut response = full(StatusCode::OK, page.into());
                 let kind = HeaderValue::from_static(format.content_type());

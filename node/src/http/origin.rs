@@ -17,7 +17,7 @@ use std::net::IpAddr;
 
 /// Settings of the public address and of the trusted proxies.
 #[derive(Clone, Debug, Default)]
-pub struct Origins {
+pub(crate) struct Origins {
     host: Option<Host>,
     /// Without a trailing slash.
     prefix: String,
@@ -30,7 +30,7 @@ pub struct Origins {
 
 /// Public address of this registry, for one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Origin<'a> {
+pub(crate) struct Origin<'a> {
     /// `http` or `https`
     pub scheme: &'a str,
     /// Host and port, safe in a header.
@@ -131,13 +131,13 @@ impl Origins {
 
 impl Origin<'_> {
     /// Absolute URL of a path that begins with a slash.
-    pub fn url(&self, path: &str) -> String {
+    pub(crate) fn url(&self, path: &str) -> String {
         [self.scheme, "://", self.authority, self.prefix, path].concat()
     }
 
     /// Scheme and host of the token service in a challenge. Clients send their passwords there, so in doubt it is `https`. The header
     /// of an untrusted proxy counts, too: a forged one affects only the response to its sender.
-    pub fn realm_host(&self) -> String {
+    pub(crate) fn realm_host(&self) -> String {
         format!("{}://{}", self.realm_scheme(), self.authority)
     }
 
@@ -151,13 +151,13 @@ impl Origin<'_> {
     }
 
     /// The path with the prefix, without scheme and host.
-    pub fn path(&self, path: &str) -> String {
+    pub(crate) fn path(&self, path: &str) -> String {
         format!("{}{path}", self.prefix)
     }
 
     /// Value of `Location` for a path. By default it is a URL for clients without a proxy, because scripts pass it to `curl` as it
     /// is, and for ollama, which cannot use a path.
-    pub fn location(&self, path: &str) -> String {
+    pub(crate) fn location(&self, path: &str) -> String {
         match self.absolute {
             None if ollama::is_client(self.headers) => self.realm_host() + &self.path(path),
             absolute if absolute.unwrap_or_else(|| self.is_direct()) => self.url(path),

@@ -3,31 +3,31 @@ use percent_encoding::percent_decode_str;
 /// The query string of a request. A question mark in it separates parameters like `&`: some clients append `?digest=` to a
 /// `Location` that already has a query.
 #[derive(Clone, Copy)]
-pub struct Query<'a>(&'a str);
+pub(crate) struct Query<'a>(&'a str);
 
 impl<'a> Query<'a> {
     /// The query of a request URI.
-    pub fn of(uri: &'a http::Uri) -> Self {
+    pub(crate) fn of(uri: &'a http::Uri) -> Self {
         Self(uri.query().unwrap_or_default())
     }
 
     /// Fields of a form, whose spaces must be escaped like other characters.
-    pub fn of_form(text: &'a str) -> Self {
+    pub(crate) fn of_form(text: &'a str) -> Self {
         Self(text)
     }
 
     /// The first value of `name`, unescaped.
-    pub fn get(&self, name: &str) -> Option<String> {
+    pub(crate) fn get(&self, name: &str) -> Option<String> {
         self.all(name).next()
     }
 
     /// All names with their values, unescaped.
-    pub fn pairs(&self) -> impl Iterator<Item = (String, String)> {
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (String, String)> {
         self.0.split('&').filter_map(|pair| pair.split_once('=')).map(|(name, value)| (unescape(name), unescape(value)))
     }
 
     /// Every value of `name`, unescaped.
-    pub fn all(&self, name: &str) -> impl Iterator<Item = String> {
+    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = String> {
         self.0.split(['&', '?']).filter_map(move |pair| {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             (key == name).then(|| unescape(value))
@@ -42,7 +42,7 @@ fn unescape(text: &str) -> String {
 }
 
 /// Encodes a query value: all characters except unreserved ones are escaped.
-pub fn escape(text: &str) -> String {
+pub(crate) fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for &byte in text.as_bytes() {
         match byte {

@@ -2,11 +2,11 @@ use std::ops::Range;
 
 /// Maximum number of ranges in one request. A request with more ranges, or with ranges that are longer than the blob in total,
 /// gets the whole blob. (Clients of zstd:chunked layers request up to 1,024 ranges.)
-pub const RANGES_MAX: usize = 1_024;
+pub(crate) const RANGES_MAX: usize = 1_024;
 
 /// Meaning of a `Range` header for content of `size` bytes (RFC 9110 §14).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub(crate) enum Wanted {
     /// The whole content: the header is absent, malformed or in another unit, or it has too many ranges.
     Whole,
     /// One non-empty range.
@@ -18,7 +18,7 @@ pub enum Wanted {
 }
 
 /// Parses a `Range` header.
-pub fn wanted(header: Option<&str>, size: u64) -> Wanted {
+pub(crate) fn wanted(header: Option<&str>, size: u64) -> Wanted {
     let Some((unit, set)) = header.and_then(|text| text.split_once('=')) else { return Wanted::Whole };
     if !unit.trim().eq_ignore_ascii_case("bytes") {
         return Wanted::Whole;
@@ -54,7 +54,7 @@ pub fn wanted(header: Option<&str>, size: u64) -> Wanted {
 }
 
 /// First byte of an upload's `Content-Range`, with or without a unit; `None` if it cannot be read. The rest is ignored.
-pub fn start(header: &str) -> Option<u64> {
+pub(crate) fn start(header: &str) -> Option<u64> {
     let range = header.strip_prefix("bytes").unwrap_or(header).trim_start_matches([' ', '=']);
     range.split_once('-')?.0.parse().ok()
 }

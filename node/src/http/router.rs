@@ -37,7 +37,7 @@ use tracing::debug;
 impl Front {
     /// Like [`Front::handle`], but runs writes in a tracked task: a client that disconnects right after the last byte of its body
     /// must not cancel the write.
-    pub async fn handle_detached(self, request: Request<Incoming>, lifecycle: Lifecycle) -> Response<Body> {
+    pub(crate) async fn handle_detached(self, request: Request<Incoming>, lifecycle: Lifecycle) -> Response<Body> {
         if is_read(request.method()) {
             return self.handle(request).await;
         }
@@ -45,7 +45,7 @@ impl Front {
     }
 
     /// Answers one request.
-    pub async fn handle(self, request: Request<Incoming>) -> Response<Body> {
+    pub(crate) async fn handle(self, request: Request<Incoming>) -> Response<Body> {
         let id = self.request_id();
         let (mut head, incoming) = request.into_parts();
         let connection = head.extensions.get::<Connection>().copied().unwrap_or_default();

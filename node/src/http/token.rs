@@ -42,7 +42,7 @@ struct Answer<'a> {
 
 /// Issues a token for the requested scopes that the caller is allowed to use. If there are none, the token is empty, as with
 /// other token services; the registry then reports which permission is missing.
-pub async fn answer(
+pub(crate) async fn answer(
     front: &Front,
     issuer: &own::Issuer,
     head: &Parts,
@@ -78,7 +78,7 @@ pub async fn answer(
     front.rename(&mut asked);
     let policy = front.access().policy();
     let access = granted(&asked, &policy, &caller);
-    let proof = front.access().proof_for(&caller, &policy, &access);
+    let proof = front.access().proof(&caller, &policy, &access);
     if let Some(Proof::Password { .. }) = proof {
         // The proof may be that of a password which was set after the check. A repeated check is answered from memory.
         front.access().caller(authorization(head), front.client(head)).await?;

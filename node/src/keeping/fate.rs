@@ -26,7 +26,7 @@ const UNORDERED_MS: u64 = 24 * 3_600_000;
 
 /// A tag that retention rules name and that is not immutable, or an untagged image that they name.
 #[derive(Clone, Debug)]
-pub struct Fate {
+pub(crate) struct Fate {
     /// The tag, as a command names it. For an untagged image, the name is empty.
     pub tag: wire::DueTag,
     /// Its target.
@@ -52,7 +52,7 @@ pub struct Fate {
 
 impl Fate {
     /// True if only time keeps the tag, or nothing.
-    pub fn expires(&self) -> bool {
+    pub(crate) fn expires(&self) -> bool {
         self.is_outranked() && self.hold.as_ref().is_none_or(Hold::ends)
     }
 
@@ -62,7 +62,7 @@ impl Fate {
     }
 
     /// True if nothing keeps the tag at this replicated time.
-    pub fn is_due(&self, mono: u64) -> bool {
+    pub(crate) fn is_due(&self, mono: u64) -> bool {
         self.expires() && self.until_mono <= mono
     }
 
@@ -178,7 +178,7 @@ impl Rules {
     }
 
     /// The fates of those tags of a repository that are `wanted`, the newest first. Reads all its tags if a rule names it.
-    pub fn fates(
+    pub(crate) fn fates(
         &self,
         view: &View,
         (name, repository): (&str, &Repository),

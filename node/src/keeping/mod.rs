@@ -29,7 +29,7 @@ mod reasons;
 mod selection;
 mod takeover;
 
-pub use fate::Fate;
+pub(crate) use fate::Fate;
 pub(crate) use reasons::runs_in;
 
 use crate::metadata::{
@@ -51,7 +51,7 @@ const EVENT_BYTES_PER_TAG: u64 = 2_048;
 
 /// The rules of one version of the policy. For a namespace, those of its document follow them.
 #[derive(Clone, Debug, Default)]
-pub struct Rules {
+pub(crate) struct Rules {
     version: u64,
     /// Replicated time from which they are in force.
     applied_mono: u64,
@@ -96,7 +96,7 @@ impl fmt::Display for Origin<'_> {
 
 /// The rules that a node has read last.
 #[derive(Default)]
-pub struct Latest(RwLock<Arc<Rules>>, ByNamespace<Rules>);
+pub(crate) struct Latest(RwLock<Arc<Rules>>, ByNamespace<Rules>);
 
 impl Latest {
     /// The rules that are in force for a repository.
@@ -109,7 +109,7 @@ impl Latest {
     }
 
     /// The rules of the policy that is in force in a view.
-    pub fn of(&self, view: &View) -> Result<Arc<Rules>, Error> {
+    pub(crate) fn of(&self, view: &View) -> Result<Arc<Rules>, Error> {
         let (cluster, known) = (view.cluster()?, self.0.read().clone());
         if known.version == cluster.access.map_or(0, |access| access.policy_version) {
             return Ok(known);
@@ -122,7 +122,7 @@ impl Latest {
 }
 
 /// True if a tag matches one of `tags` and none of `except`.
-pub fn is_among(tag: &str, tags: &[String], except: &[String]) -> bool {
+pub(crate) fn is_among(tag: &str, tags: &[String], except: &[String]) -> bool {
     matches_any(tags, tag) && !matches_any(except, tag)
 }
 
@@ -143,7 +143,7 @@ fn names(set: &wire::TagSet, tag: &str) -> bool {
 
 impl Rules {
     /// The rules of a policy that is in force from `applied_mono` on.
-    pub fn new(policy: wire::Policy, applied_mono: u64) -> Self {
+    pub(crate) fn new(policy: wire::Policy, applied_mono: u64) -> Self {
         let wire::KeepRules { immutable, retention, quotas, .. } = policy.keep.unwrap_or_default();
         let guarded_version = if immutable.is_empty() && quotas.is_empty() { 0 } else { policy.version };
         let mut quotas: BTreeMap<String, u64> =
@@ -245,17 +245,12 @@ impl Rules {
     }
 
     /// Version of the policy.
-    pub fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.version
     }
 
-    /// The version that guards must name; 0 if commands need none.
-    pub fn guarded_version(&self) -> u64 {
-        self.guarded_version
-    }
-
     /// Number of the first rule that makes a tag immutable, from 1. Attachments are never immutable.
-    pub fn immutable(&self, view: &View, repository: &str, tag: &str) -> Option<usize> {
+    pub(crate) fn immutable(&self, view: &View, repository: &str, tag: &str) -> Option<usize> {
         let position = self.immutable.iter().position(|set| set.has_repository(repository) && names(set, tag))?;
         (!view.is_attachment(repository, tag)).then_some(position + 1)
     }
@@ -278,7 +273,7 @@ impl Rules {
     }
 
     /// Limits in bytes by their namespaces.
-    pub fn quotas(&self) -> &BTreeMap<String, u64> {
+    pub(crate) fn quotas(&self) -> &BTreeMap<String, u64> {
         &self.quotas
     }
 
@@ -289,13 +284,13 @@ impl Rules {
     }
 
     /// The quotas of all namespaces that contain a repository.
-    pub fn quotas_of(&self, repository: &str) -> Vec<wire::Quota> {
+    pub(crate) fn quotas_of(&self, repository: &str) -> Vec<wire::Quota> {
         let quota = |path: &str| Some(wire::Quota { bytes: self.quota(path)?, namespace: path.to_owned() });
         paths(repository).filter_map(quota).collect()
     }
 
     /// Number of retention rules.
-    pub fn retention_rules(&self) -> usize {
+    pub(crate) fn retention_rules(&self) -> usize {
         self.retention.len()
     }
 
@@ -306,12 +301,12 @@ impl Rules {
     }
 
     /// True if a retention rule names the repository.
-    pub fn has_retention(&self, repository: &str) -> bool {
+    pub(crate) fn has_retention(&self, repository: &str) -> bool {
         !self.retention_of(repository).is_empty()
     }
 
     /// Time after a recorded pull of a manifest in which no further one is recorded.
-    pub fn pull_step_ms(&self) -> u64 {
+    pub(crate) fn pull_step_ms(&self) -> u64 {
         holds::pull_step_ms(&self.retention)
     }
 
@@ -326,12 +321,12 @@ impl Rules {
     }
 
     /// True if there is retention, and it waits because its events would push others out of the feed.
-    pub fn waits_for_events(&self, cluster: &wire::Cluster) -> bool {
+    pub(crate) fn waits_for_events(&self, cluster: &wire::Cluster) -> bool {
         self.has_any_retention(cluster) && room_for_events(cluster) == 0
     }
 
     /// Reason why retention removes nothing now, with what to do.
-    pub fn obstacle(&self, cluster: &wire::Cluster) -> Option<&'static str> {
+    pub(crate) fn obstacle(&self, cluster: &wire::Cluster) -> Option<&'static str> {
         if self.has_any_retention(cluster) && !retention_may_run(cluster) {
             return Some("retention waits, because garbage collection is not on: see flotillactl gc status");
         }
@@ -342,7 +337,7 @@ impl Rules {
 }
 
 /// Number of tags that retention may remove before the feed is three quarters full. The rest is for the events of others.
-pub fn room_for_events(cluster: &wire::Cluster) -> u64 {
+pub(crate) fn room_for_events(cluster: &wire::Cluster) -> u64 {
     let events = cluster.events.unwrap_or_default();
     let room =
         |settings: wire::EventSettings| (settings.bytes_max / 4 * 3).saturating_sub(events.bytes) / EVENT_BYTES_PER_TAG;

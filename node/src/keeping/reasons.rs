@@ -66,7 +66,7 @@ impl Fate {
 
 impl Rules {
     /// For those of `tags` that a rule names, the rule and how long they stay.
-    pub fn kept(
+    pub(crate) fn kept(
         &self,
         view: &View,
         (name, repository): (&str, &Repository),

@@ -98,7 +98,7 @@ fn build_ownership(config: &Config, opened: &Opened) -> anyhow::Result<Ownership
         warn!("moved the metadata of this node to {}", folder.display());
     }
 
-    Ok(Ownership::of(config, opened.monitors.clone(), aside.map(|(cause, _)| cause)))
+    Ok(Ownership::new(config, opened.monitors.clone(), aside.map(|(cause, _)| cause)))
 }
 
 async fn build_raft(

@@ -72,7 +72,7 @@ use tokio::{
 use tracing::{info, warn};
 
 /// Runs a node until it is asked to stop, or fails. It reloads upstreams, replication rules and endpoints when `file` changes.
-pub async fn run(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle) -> anyhow::Result<()> {
+pub(crate) async fn run(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle) -> anyhow::Result<()> {
     match config.stateless.clone() {
         Some(section) => Box::pin(stateless::run(&config, &section, lifecycle)).await,
         None => Box::pin(run_node(config, file, lifecycle)).await,

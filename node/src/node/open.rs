@@ -76,7 +76,7 @@ impl Opened {
             volume::warn_if_temporary(config, &blobs.describe());
         }
         let monitors = Monitors::new(stores.clone());
-        let checks = health::Checks::monitored(&config.health, config.storage.driver.name(), &monitors)?;
+        let checks = health::Checks::new(&config.health, config.storage.driver.name(), &monitors)?;
         let ops = match &config.http.debug_addr {
             Some(address) => Some(listen::bind(address).await.context("http.debug.addr")?),
             None => None,

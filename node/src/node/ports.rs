@@ -51,7 +51,7 @@ impl Node {
             let settings = server::Settings { header_case, ..server::Settings::default() };
             services.spawn(server::serve(listener, Lifecycle::new(), settings, serve));
         }
-        let verifier = Verifier::with_backups(
+        let verifier = Verifier::new(
             self.outage.content(),
             self.blobs.clone(),
             Some(self.secondary.clone()),

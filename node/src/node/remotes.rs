@@ -52,7 +52,7 @@ impl Opener {
         let Self { raft, registry, lifecycle, .. } = self;
         let same = earlier.filter(|earlier| earlier.config.proxy == config.proxy);
         let proxy = self.part(same.map(|same| &same.proxy), &upstream_files(&config), |metrics| {
-            proxy::prepare(&config, raft, registry, lifecycle, metrics)
+            proxy::open(&config, raft, registry, lifecycle, metrics)
         })?;
         let same = earlier.filter(|earlier| earlier.config.replication == config.replication);
         let replication = self.part(same.map(|same| &same.replication), &rule_files(&config), |_| {
@@ -64,7 +64,7 @@ impl Opener {
             earlier.config.notifications == config.notifications && earlier.config.events == config.events
         });
         let webhooks = self.part(same.map(|same| &same.webhooks), &[], |metrics| {
-            events::reopen(&config, raft, metrics, earlier.and_then(|earlier| earlier.webhooks.value.as_ref()))
+            events::open(&config, raft, metrics, earlier.and_then(|earlier| earlier.webhooks.value.as_ref()))
         })?;
         Ok(Remotes { config, proxy, replication, webhooks })
     }

@@ -56,7 +56,7 @@ impl Operators {
 
     pub(super) async fn check_access(&self, desk: &Desk, asked: CheckAccess) -> anyhow::Result<Verdict> {
         let repository = self.name_in_rules(&asked.repository)?;
-        let mut verdict = self.steward()?.check_for(audience(desk), asked, &repository).await.map_err(refused)?;
+        let mut verdict = self.steward()?.check(audience(desk), asked, &repository).await.map_err(refused)?;
         // An owner learns only the group that matters.
         if desk.user().is_some() {
             verdict.groups.clear();

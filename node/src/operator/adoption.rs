@@ -19,7 +19,7 @@ const RUNNING: &str = "a pass is running: wait for its end";
 
 impl Desk {
     /// State of the adoption.
-    pub async fn adoption(&self) -> Result<Adoption> {
+    pub(crate) async fn adoption(&self) -> Result<Adoption> {
         let metadata = self.registry().metadata();
         metadata.catch_up().await?;
         let never = "this cluster has adopted no data of registry:2: it must start with adopt.enabled: true, and with a \
@@ -28,7 +28,7 @@ impl Desk {
     }
 
     /// Asks for another pass.
-    pub async fn run_adoption(&self, deletes: bool) -> Result<Adoption> {
+    pub(crate) async fn run_adoption(&self, deletes: bool) -> Result<Adoption> {
         self.adoption().await?;
         let wanted = self.change(SteerAdoption { step: Some(Step::Repeat(deletes)) }).await?.count;
         ensure!(wanted > 0, Refused(COMMITTED.to_owned()));
@@ -36,7 +36,7 @@ impl Desk {
     }
 
     /// State of the adoption with the list of what a commit would give up, which counts as shown from now on.
-    pub async fn review_adoption(&self) -> Result<Adoption> {
+    pub(crate) async fn review_adoption(&self) -> Result<Adoption> {
         let adoption = self.adoption_with_list().await?;
         if let Some(list) = &adoption.list {
             *self.shown_list.lock() = Some(list.hash.clone());
@@ -45,7 +45,7 @@ impl Desk {
     }
 
     /// Chooses a side for a repository or a tag, and asks for the pass that carries that out.
-    pub async fn resolve_adoption(&self, asked: ResolveAdoption) -> Result<Adoption> {
+    pub(crate) async fn resolve_adoption(&self, asked: ResolveAdoption) -> Result<Adoption> {
         let repository = names::repository_name(&asked.repository)?;
         let tag = asked.tag.map(|tag| names::parse(&tag, "tag")).transpose()?;
         ensure!(!self.adoption().await?.committed, Refused(COMMITTED.to_owned()));
@@ -58,7 +58,7 @@ impl Desk {
     }
 
     /// Ends the adoption if its list is empty, or the operator has accepted it.
-    pub async fn commit_adoption(&self, asked: CommitAdoption) -> Result<Adoption> {
+    pub(crate) async fn commit_adoption(&self, asked: CommitAdoption) -> Result<Adoption> {
         let accepted = asked.accept.or_else(|| self.shown_list.lock().clone().filter(|_| asked.accept_loss));
         let accepted = accepted.as_deref();
         let adoption = self.adoption_with_list().await?;

@@ -46,7 +46,7 @@ pub(crate) enum IfPresent {
 
 /// Answers operators' queries and makes their changes.
 #[derive(Clone)]
-pub struct Desk {
+pub(crate) struct Desk {
     registry: Registry,
     metadata: Arc<dyn MetadataStore>,
     /// Request of the operator, for the events of its changes.
@@ -59,12 +59,12 @@ pub struct Desk {
 
 impl Desk {
     /// Desk for this registry.
-    pub fn new(registry: Registry) -> Self {
+    pub(crate) fn new(registry: Registry) -> Self {
         Self { metadata: registry.metadata().clone(), registry, request: None, user: None, shown_list: Arc::default() }
     }
 
     /// Adds the request that the desk will answer.
-    pub fn for_request(self, request: RequestInfo) -> Self {
+    pub(crate) fn for_request(self, request: RequestInfo) -> Self {
         Self { request: Some(request), ..self }
     }
 
@@ -140,7 +140,7 @@ impl Desk {
     }
 
     /// Status of collection in this node's copy of the state.
-    pub fn collection(&self) -> anyhow::Result<Collection> {
+    pub(crate) fn collection(&self) -> anyhow::Result<Collection> {
         let view = self.metadata.view()?;
         let (delays, gc) = view.gc()?;
         let (day_bytes, day_bytes_max) = view.breaker()?;
@@ -166,7 +166,7 @@ impl Desk {
     }
 
     /// Collects what is due now. A dry run only returns what would be collected.
-    pub async fn collect(&self, collect: Collect) -> anyhow::Result<Collected> {
+    pub(crate) async fn collect(&self, collect: Collect) -> anyhow::Result<Collected> {
         self.metadata.catch_up().await?;
         if collect.dry_run {
             return self.would_collect(collect.delete_untagged).await;
@@ -274,7 +274,7 @@ impl Desk {
     }
 
     /// Sets the mode of collection. Mode `on` also releases what the breaker held back.
-    pub async fn set_mode(&self, mode: &str, reason: &str) -> anyhow::Result<Collection> {
+    pub(crate) async fn set_mode(&self, mode: &str, reason: &str) -> anyhow::Result<Collection> {
         let modes = [GcMode::On, GcMode::Paused, GcMode::Verify];
         let set = modes.into_iter().find(|known| mode_name(*known) == mode);
         let set = set.ok_or_else(|| Refused("the mode must be `on`, `paused` or `verify`".to_owned()))?;
@@ -288,7 +288,7 @@ impl Desk {
 
     /// Everything that references a digest. Without a repository, `what` may also be an object key, an image, or the beginning of
     /// a digest.
-    pub async fn why(&self, repository: Option<&str>, what: &str) -> anyhow::Result<Why> {
+    pub(crate) async fn why(&self, repository: Option<&str>, what: &str) -> anyhow::Result<Why> {
         let mut name = repository.map(repository_name).transpose()?;
         let view = self.view().await?;
         let mut what = what.to_owned();
@@ -333,7 +333,7 @@ impl Desk {
     }
 
     /// Manifests and tags of a repository that can be undeleted.
-    pub async fn trash(&self, repository: &str) -> anyhow::Result<Deleted> {
+    pub(crate) async fn trash(&self, repository: &str) -> anyhow::Result<Deleted> {
         let name = repository_name(repository)?;
         self.metadata.catch_up().await?;
         let view = self.metadata.view()?;
@@ -343,7 +343,7 @@ impl Desk {
     }
 
     /// Deletes a tag, or a manifest with its tags.
-    pub async fn delete(&self, repository: &str, reference: &str) -> anyhow::Result<()> {
+    pub(crate) async fn delete(&self, repository: &str, reference: &str) -> anyhow::Result<()> {
         let selected = names::parse(reference, "tag or digest")?;
         self.delete_image(&self.grant(repository).await?, &selected).await.map_err(refusal)
     }
@@ -356,7 +356,7 @@ impl Desk {
     }
 
     /// Restores a deleted tag with its manifest, or a deleted manifest with its tags.
-    pub async fn undelete(&self, repository: &str, reference: &str) -> anyhow::Result<Undeleted> {
+    pub(crate) async fn undelete(&self, repository: &str, reference: &str) -> anyhow::Result<Undeleted> {
         let reference: Reference = names::parse(reference, "tag or digest")?;
         let grant = self.grant(repository).await?;
         self.undelete_image(&grant, &reference.into(), IfPresent::TryAnyway).await.map_err(refusal)

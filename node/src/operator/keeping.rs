@@ -29,7 +29,7 @@ const PARTS_MAX: usize = 10_000;
 
 impl Desk {
     /// Points a tag to an earlier target.
-    pub async fn rollback(&self, Rollback { repository, tag, from, to }: Rollback) -> Result<()> {
+    pub(crate) async fn rollback(&self, Rollback { repository, tag, from, to }: Rollback) -> Result<()> {
         let (tag, from, to) =
             (names::parse(&tag, "tag")?, names::parse(&from, "digest")?, names::parse(&to, "digest")?);
         self.registry().move_tag(&self.grant(&repository).await?, &tag, from, to).await.map_err(refusal)?;
@@ -38,7 +38,7 @@ impl Desk {
     }
 
     /// State and runs of retention.
-    pub async fn retention(&self) -> Result<Retention> {
+    pub(crate) async fn retention(&self) -> Result<Retention> {
         let view = self.view().await?;
         let (rules, cluster, mut runs) = (self.registry().policy_rules(&view)?, view.cluster()?, Vec::new());
         let owned = self.user().map(|user| user.policy.scope_of(&user.caller, Right::Own));
@@ -74,7 +74,7 @@ impl Desk {
     }
 
     /// Restores what a run has removed. It can be repeated.
-    pub async fn undo(&self, run: u64) -> Result<Undone> {
+    pub(crate) async fn undo(&self, run: u64) -> Result<Undone> {
         let view = self.view().await?;
         let Some(record) = view.run(run)? else {
             bail!(Refused(format!("there is no run {run}; `flotillactl retention status` lists them")));
@@ -129,7 +129,7 @@ impl Desk {
     }
 
     /// Usage of a namespace, or of all if `path` is empty.
-    pub async fn usage(&self, path: String) -> Result<Usage> {
+    pub(crate) async fn usage(&self, path: String) -> Result<Usage> {
         let path = path.trim_end_matches('/').to_owned();
         if !path.is_empty() {
             names::repository_name(&path)?;

@@ -17,7 +17,7 @@ use std::{fmt, sync::Arc};
 const COUNTED_MAX: usize = 1_000;
 
 /// Reads the state of garbage collection at each scrape.
-pub struct StateMetrics {
+pub(crate) struct StateMetrics {
     metadata: Arc<dyn MetadataStore>,
     rules: keeping::Latest,
 }
@@ -27,7 +27,7 @@ type Value = fn(&Queue) -> u64;
 
 impl StateMetrics {
     /// Collector for this node's copy of the metadata.
-    pub fn new(metadata: Arc<dyn MetadataStore>) -> Self {
+    pub(crate) fn new(metadata: Arc<dyn MetadataStore>) -> Self {
         Self { metadata, rules: keeping::Latest::default() }
     }
 

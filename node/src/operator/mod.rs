@@ -31,7 +31,7 @@ mod repositories;
 mod robots;
 mod running;
 mod settings;
-pub mod socket;
+pub(crate) mod socket;
 pub(crate) mod status;
 pub(crate) mod storage;
 #[cfg(test)]
@@ -41,14 +41,14 @@ mod upgrade;
 pub(crate) mod usage;
 mod users;
 
-pub use desk::Desk;
+pub(crate) use desk::Desk;
 pub(crate) use desk::IfPresent;
-pub use metrics::StateMetrics;
-pub use rehearsal::Rehearsal;
+pub(crate) use metrics::StateMetrics;
+pub(crate) use rehearsal::Rehearsal;
 pub(crate) use reply::Reply;
 pub(crate) use robots::{ChangedRobot, RobotAuthority};
-pub use status::Reporter;
-pub use trust::ScannerMetrics;
+pub(crate) use status::Reporter;
+pub(crate) use trust::ScannerMetrics;
 pub(crate) use users::{ExplainObstacle, User};
 
 use crate::gc::verify::Verifier;
@@ -128,7 +128,7 @@ const LEADER_WAIT: Duration = Duration::from_secs(20);
 
 /// Sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Asker {
+pub(crate) enum Asker {
     /// Through the socket of the data directory.
     Socket {
         /// User id of the process.
@@ -163,7 +163,7 @@ enum Sender {
 }
 
 /// Answers all requests of operators.
-pub struct Operators {
+pub(crate) struct Operators {
     raft: Arc<RaftStore>,
     ownership: Ownership,
     reporter: Reporter,
@@ -259,7 +259,7 @@ impl Operators {
 
     /// Answers a request with an HTTP status and JSON, and writes changes to the audit log. Continues if the client disconnects,
     /// so that every change gets its line, and ends when the node drains.
-    pub async fn answer(self: Arc<Self>, from: Asker, json: Bytes) -> (u16, Bytes) {
+    pub(crate) async fn answer(self: Arc<Self>, from: Asker, json: Bytes) -> (u16, Bytes) {
         let ask: Ask = match serde_json::from_slice(&json) {
             Ok(ask) => ask,
             Err(error) => return unknown(&json, &error),
@@ -552,7 +552,7 @@ fn refusal(status: StatusCode, reason: &str) -> (u16, Bytes) {
 }
 
 /// Answers requests from the cluster port. Holds `operators` weakly, because they own the Raft store that serves the port.
-pub fn at_port(operators: &Arc<Operators>) -> raft::Answerer {
+pub(crate) fn at_port(operators: &Arc<Operators>) -> raft::Answerer {
     let operators = Arc::downgrade(operators);
     Arc::new(move |raft::Call { json, from, certificate }| {
         let operators = operators.upgrade();

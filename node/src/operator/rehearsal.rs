@@ -12,17 +12,17 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 /// Worker that logs what would be collected, whenever that changes.
-pub struct Rehearsal {
+pub(crate) struct Rehearsal {
     registry: Registry,
     told: Option<Collected>,
 }
 
 impl Rehearsal {
     /// Time between two passes. A pass runs the state machine on the due records, at most 10,000 of each kind.
-    pub const INTERVAL: Duration = Duration::from_secs(60);
+    pub(crate) const INTERVAL: Duration = Duration::from_secs(60);
 
     /// Creates the worker for this registry.
-    pub fn new(registry: Registry) -> Self {
+    pub(crate) fn new(registry: Registry) -> Self {
         Self { registry, told: None }
     }
 

@@ -6,7 +6,7 @@ use flotilla_proto::admin::replication::{Item, Replication, Rule, Site, SteerRep
 
 impl Desk {
     /// The rules as this node knows them, also without a leader.
-    pub fn known_rules(&self) -> anyhow::Result<Vec<Rule>> {
+    pub(crate) fn known_rules(&self) -> anyhow::Result<Vec<Rule>> {
         Ok(replication::describe(&self.registry().metadata().view()?)?)
     }
 

@@ -72,7 +72,7 @@ impl Desk {
     }
 
     /// Deletes a repository, like [`Registry::delete_repository`](crate::registry::Registry::delete_repository).
-    pub async fn delete_repository(&self, repository: &str) -> Result<()> {
+    pub(crate) async fn delete_repository(&self, repository: &str) -> Result<()> {
         self.registry().delete_repository(&self.grant(repository).await?).await.map_err(refusal)?;
         info!("{} deleted the repository {repository}", self.who());
         Ok(())

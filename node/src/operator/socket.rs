@@ -22,7 +22,7 @@ const REQUEST_MAX: usize = 4 << 20;
 
 /// Binds the socket, for this user only. Replaces an existing socket: its process has ended, because this one holds the lock on
 /// the data directory.
-pub fn bind(path: &Path) -> io::Result<UnixListener> {
+pub(crate) fn bind(path: &Path) -> io::Result<UnixListener> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Ok(()) | Err(_) => {}
@@ -33,7 +33,7 @@ pub fn bind(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Serves the socket until the hard stop. `answer` returns an HTTP status and JSON.
-pub async fn serve<F, A>(listener: UnixListener, lifecycle: Lifecycle, answer: F)
+pub(crate) async fn serve<F, A>(listener: UnixListener, lifecycle: Lifecycle, answer: F)
 where
     F: Fn(Asker, Bytes) -> A + Clone + Send + Sync + 'static,
     A: Future<Output = (u16, Bytes)> + Send + 'static,

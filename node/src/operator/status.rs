@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 /// Source of the status of a node.
 #[derive(Clone)]
-pub struct Reporter {
+pub(crate) struct Reporter {
     /// The node's part of the cluster.
     pub raft: Arc<RaftStore>,
     /// Its readiness.
@@ -31,7 +31,7 @@ pub struct Reporter {
 
 impl Reporter {
     /// Status of this node, and of the cluster as this node knows it. `hash` adds a hash of the node's whole state.
-    pub async fn status(&self, hash: bool) -> anyhow::Result<Status> {
+    pub(crate) async fn status(&self, hash: bool) -> anyhow::Result<Status> {
         let readiness = self.readiness.borrow().clone();
         status(&self.raft, &readiness, self.disk_free, hash).await
     }

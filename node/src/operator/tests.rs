@@ -331,7 +331,7 @@ async fn verified(world: &World, hash: bool) -> Verification {
 
 async fn verified_at(world: &World, verify: Verify) -> Verification {
     let lifecycle = Lifecycle::new();
-    let verifier = Verifier::new(world.metadata.clone(), world.store.clone(), lifecycle.clone());
+    let verifier = Verifier::new(world.metadata.clone(), world.store.clone(), None, lifecycle.clone());
     assert!(verifier.start(verify).unwrap().running);
     assert!(verifier.start(verify).is_err(), "one at a time");
     while verifier.look().running {
@@ -401,7 +401,7 @@ async fn a_verification_ends_when_the_node_drains() {
     let world = World::new();
     world.push(b"one").await;
     let lifecycle = Lifecycle::new();
-    let verifier = Verifier::new(world.metadata.clone(), world.store.clone(), lifecycle.clone());
+    let verifier = Verifier::new(world.metadata.clone(), world.store.clone(), None, lifecycle.clone());
     verifier.start(Verify { hash: true, rate: Some(1) }).unwrap();
     lifecycle.drain();
     assert!(lifecycle.drained(Duration::from_secs(60)).await);

@@ -24,7 +24,7 @@ const DIGESTS_MAX: usize = 20;
 const FALLBACK: &str = "but containerd falls back to the upstream when a mirror denies a pull: see \"No way around the cache\" in docs/pull-through.md";
 
 /// The gauges about scanners.
-pub struct ScannerMetrics(pub Registry);
+pub(crate) struct ScannerMetrics(pub Registry);
 
 impl Desk {
     /// Adds what the trust rules in a document do to the present images. Without a namespace, it is the policy.

@@ -24,7 +24,7 @@ use uuid::Uuid;
 const LOOKS: u32 = 3;
 
 /// A blob of an upstream.
-pub enum Blob {
+pub(crate) enum Blob {
     /// The registry has it.
     Stored(Served<registry::Blob>),
     /// It is still arriving.
@@ -33,7 +33,7 @@ pub enum Blob {
 
 /// A blob that is still arriving.
 #[derive(Clone)]
-pub struct Arriving {
+pub(crate) struct Arriving {
     pub(super) proxy: Proxy,
     pub(super) image: Image,
     grant: Grant<Pull>,
@@ -47,7 +47,7 @@ pub struct Arriving {
 
 impl Proxy {
     /// Size of a blob. It is not fetched.
-    pub async fn blob_size(&self, grant: &Grant<Pull>, image: &Image, digest: Digest) -> Result<u64, Error> {
+    pub(crate) async fn blob_size(&self, grant: &Grant<Pull>, image: &Image, digest: Digest) -> Result<u64, Error> {
         match self.0.parts.registry.stat_blob(grant, digest).await {
             Ok(found) => return Ok(found.value.size),
             Err(registry::Error::BlobUnknown(_)) => {}
@@ -67,7 +67,7 @@ impl Proxy {
     }
 
     /// A blob. If the registry does not have it, starts to fetch it, and returns as soon as its size is known.
-    pub async fn blob(&self, grant: &Grant<Pull>, image: &Image, digest: Digest) -> Result<Blob, Error> {
+    pub(crate) async fn blob(&self, grant: &Grant<Pull>, image: &Image, digest: Digest) -> Result<Blob, Error> {
         self.patiently(image, || self.open_blob(grant, image, digest)).await
     }
 
@@ -151,7 +151,7 @@ impl Proxy {
 
 impl Arriving {
     /// Size of the blob in bytes.
-    pub fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.size
     }
 
@@ -166,7 +166,7 @@ impl Arriving {
     }
 
     /// Reads the bytes `range`, which must lie within the size. They come while they arrive.
-    pub fn read(&self, range: Range<u64>) -> ByteStream {
+    pub(crate) fn read(&self, range: Range<u64>) -> ByteStream {
         let reader = Reader { arriving: self.clone(), range, rest: None };
         let next = |mut reader: Reader| async move {
             let bytes = reader.next().await?;

@@ -3,7 +3,7 @@ use std::{sync::Arc, time::Duration};
 
 /// Errors of the pull-through cache. All requests that waited for the same response get a copy.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// The upstream does not have the content.
     #[error("{upstream} does not have it")]
     Absent {

@@ -16,7 +16,7 @@ pub(super) const RECENT_MS: u64 = 80_000;
 
 /// Worker that removes cached images: those that were not pulled for `proxy.ttl`, and above `proxy.size` those that were not pulled
 /// for the longest time.
-pub struct Eviction {
+pub(crate) struct Eviction {
     metadata: Arc<dyn MetadataStore>,
     ttl: Option<Duration>,
     /// The limit, and the names that it applies to.
@@ -25,10 +25,10 @@ pub struct Eviction {
 
 impl Eviction {
     /// Time between two passes.
-    pub const INTERVAL: Duration = Duration::from_secs(5);
+    pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
     /// Creates the worker. `config` is the section `proxy`, if there is one.
-    pub fn new(metadata: Arc<dyn MetadataStore>, config: Option<&config::Proxy>) -> Self {
+    pub(crate) fn new(metadata: Arc<dyn MetadataStore>, config: Option<&config::Proxy>) -> Self {
         let ttl = config.map_or(Some(TTL), |config| config.ttl);
         let size = config.and_then(|config| Some((config.size?, Names::new(config))));
         Self { metadata, ttl, size }

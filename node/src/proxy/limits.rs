@@ -5,14 +5,14 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Worker that finds out if the limit of an upstream is over, and then ends the pause of all nodes.
-pub struct Limits(Proxy);
+pub(crate) struct Limits(Proxy);
 
 impl Limits {
     /// Time between two passes.
-    pub const INTERVAL: Duration = Duration::from_secs(1);
+    pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 
     /// Creates the worker for the upstreams of `proxy`.
-    pub fn new(proxy: Proxy) -> Self {
+    pub(crate) fn new(proxy: Proxy) -> Self {
         Self(proxy)
     }
 }

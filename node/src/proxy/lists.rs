@@ -49,7 +49,7 @@ pub(super) struct List<T> {
 
 impl Proxy {
     /// At most `limit` tags of an image after `last`. The second value is true if they come from the cache.
-    pub async fn tags(
+    pub(crate) async fn tags(
         &self,
         grant: &Grant<Pull>,
         image: &Image,
@@ -75,7 +75,7 @@ impl Proxy {
 
     /// At most `limit` referrers of `subject` after the digest `after`, optionally of one artifact type. The second value is true if
     /// they come from the cache.
-    pub async fn referrers(
+    pub(crate) async fn referrers(
         &self,
         grant: &Grant<Pull>,
         image: &Image,

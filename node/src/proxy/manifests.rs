@@ -24,7 +24,7 @@ const REMEMBERED_BYTES_MAX: usize = 64 << 10;
 
 /// A manifest of an upstream.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub(crate) struct Found {
     /// Its digest, media type and size.
     pub manifest: Manifest,
     /// Its bytes; `None` if only a `HEAD` request needs it.
@@ -50,7 +50,7 @@ pub(super) struct Fetched {
 
 impl Proxy {
     /// The manifest of a tag or digest. For a `HEAD` request, it is not fetched.
-    pub async fn manifest(
+    pub(crate) async fn manifest(
         &self,
         grant: &Grant<Pull>,
         image: &Image,

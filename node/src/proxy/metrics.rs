@@ -7,7 +7,7 @@ type Labels<const N: usize> = [(&'static str, &'static str); N];
 
 /// Kind of the requested content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// A blob.
     Blob,
     /// A manifest.
@@ -22,7 +22,7 @@ impl Kind {
 
 /// Metrics of the pull-through cache. Some have the names of distribution. Clones share the values.
 #[derive(Clone, Default)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     requests: Family<Labels<1>, Counter>,
     hits: Family<Labels<1>, Counter>,
     misses: Family<Labels<1>, Counter>,
@@ -37,7 +37,7 @@ const RESULTS: [&str; 4] = ["ok", "absent", "limited", "failed"];
 
 impl Metrics {
     /// Registers the metrics.
-    pub fn register(registry: &mut Registry) -> Self {
+    pub(crate) fn register(registry: &mut Registry) -> Self {
         let all = Self::default();
         let own = registry.sub_registry_with_prefix("flotilla_proxy");
         own.register(

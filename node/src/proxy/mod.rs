@@ -31,21 +31,21 @@ mod resolved;
 mod start;
 mod upstream;
 
-pub use blobs::{Arriving, Blob};
+pub(crate) use blobs::{Arriving, Blob};
 pub(crate) use conflicts::check_reload;
-pub use error::Error;
-pub use eviction::Eviction;
-pub use limits::Limits;
-pub use manifests::Found;
-pub use metrics::{Kind, Metrics};
+pub(crate) use error::Error;
+pub(crate) use eviction::Eviction;
+pub(crate) use limits::Limits;
+pub(crate) use manifests::Found;
+pub(crate) use metrics::{Kind, Metrics};
 pub(crate) use names::CurrentNames;
-pub use names::{Image, Names, Place};
-pub use nodes::Nodes;
+pub(crate) use names::{Image, Names, Place};
+pub(crate) use nodes::Nodes;
 pub(crate) use pressure::PressureEviction;
-pub use resolved::Tagging;
-pub(crate) use start::prepare;
-pub use start::{check, run, upstreams};
-pub use upstream::client_for;
+pub(crate) use resolved::Tagging;
+pub(crate) use start::open;
+pub(crate) use start::{check, run, upstreams};
+pub(crate) use upstream::client_for;
 
 use crate::{
     blobstore::fs::spool::Spools,
@@ -86,7 +86,7 @@ const LISTS_MAX: usize = 100;
 
 /// The cache. Cheap to clone.
 #[derive(Clone)]
-pub struct Proxy(Arc<Inner>);
+pub(crate) struct Proxy(Arc<Inner>);
 
 struct Inner {
     names: Names,
@@ -115,7 +115,7 @@ struct Inner {
 }
 
 /// Parts of the node that the cache uses.
-pub struct Parts {
+pub(crate) struct Parts {
     /// Operations of the registry.
     pub registry: Registry,
     /// Metadata of the cluster.
@@ -132,7 +132,7 @@ pub struct Parts {
 
 impl Proxy {
     /// Opens the cache. Does not send a request yet.
-    pub fn open(config: config::Proxy, parts: Parts) -> anyhow::Result<Self> {
+    pub(crate) fn open(config: config::Proxy, parts: Parts) -> anyhow::Result<Self> {
         let open = |upstream: &config::Upstream| {
             Upstream::open(upstream, parts.metadata.clone(), parts.metrics.clone())
                 .with_context(|| format!("upstream {}", upstream.name))
@@ -161,7 +161,7 @@ impl Proxy {
     }
 
     /// The names that belong to upstreams.
-    pub fn names(&self) -> &Names {
+    pub(crate) fn names(&self) -> &Names {
         &self.0.names
     }
 
@@ -173,12 +173,12 @@ impl Proxy {
     }
 
     /// Counts a request of a client. `bytes` is the size of the content in its response. `is_hit` is true if the cache had it.
-    pub fn served(&self, kind: Kind, bytes: u64, is_hit: bool) {
+    pub(crate) fn served(&self, kind: Kind, bytes: u64, is_hit: bool) {
         self.0.parts.metrics.served(kind, bytes, is_hit);
     }
 
     /// Logs once that a client has asked for an image of the registry `ns`, which is not known.
-    pub fn report_unknown(&self, ns: &str) {
+    pub(crate) fn report_unknown(&self, ns: &str) {
         let mut unknown = self.0.unknown.lock();
         if unknown.len() < UNKNOWN_MAX.0 && ns.len() <= UNKNOWN_MAX.1 && unknown.insert(ns.to_owned()) {
             warn!(

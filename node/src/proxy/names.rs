@@ -23,7 +23,7 @@ const HIDDEN_MAX: usize = 10;
 
 /// Owner of a name.
 #[derive(Clone, Debug)]
-pub enum Place {
+pub(crate) enum Place {
     /// A repository of this registry.
     Here,
     /// An image of an upstream.
@@ -34,7 +34,7 @@ pub enum Place {
 
 /// An image of an upstream.
 #[derive(Clone)]
-pub struct Image {
+pub(crate) struct Image {
     /// Position of the upstream in the configuration.
     pub(super) upstream: usize,
     /// Its name at the upstream.
@@ -47,12 +47,12 @@ pub struct Image {
 
 impl Image {
     /// Repository that caches the image. The policy decides by this name.
-    pub fn repository(&self) -> &RepositoryName {
+    pub(crate) fn repository(&self) -> &RepositoryName {
         self.grant.repository()
     }
 
     /// Name for responses. It means the same image in all later requests.
-    pub fn name(&self) -> &RepositoryName {
+    pub(crate) fn name(&self) -> &RepositoryName {
         if self.is_plain { &self.remote } else { self.repository() }
     }
 }
@@ -65,7 +65,7 @@ impl std::fmt::Debug for Image {
 
 /// The configured names. Cheap to clone.
 #[derive(Clone)]
-pub struct Names {
+pub(crate) struct Names {
     configured: Arc<Inner>,
     /// Knows the pushed repositories, if they count.
     metadata: Option<Arc<dyn MetadataStore>>,
@@ -122,7 +122,7 @@ impl Upstreams for CurrentNames {
 
 impl Names {
     /// Names as configured.
-    pub fn new(config: &config::Proxy) -> Self {
+    pub(crate) fn new(config: &config::Proxy) -> Self {
         let names = config.upstreams.iter().map(|upstream| upstream.name.clone());
         // A repository name cannot contain the colon before a port.
         let upstreams = names.map(|name| (name.clone(), name.replace(':', "_"))).collect();
@@ -148,7 +148,7 @@ impl Names {
     }
 
     /// Finds the owner of `name`. `ns` is the registry that the client names besides, as containerd does.
-    pub fn find(&self, name: &RepositoryName, ns: Option<&str>) -> Place {
+    pub(crate) fn find(&self, name: &RepositoryName, ns: Option<&str>) -> Place {
         if let Some(place) = ns.and_then(|ns| self.find_in_registry(name, &ns.to_ascii_lowercase())) {
             return place;
         }
@@ -213,7 +213,7 @@ impl Names {
     }
 
     /// Repository that caches an image; `None` if the name does not belong to an upstream.
-    pub fn canonical(&self, name: &str) -> Option<RepositoryName> {
+    pub(crate) fn canonical(&self, name: &str) -> Option<RepositoryName> {
         self.cached_as(&name.parse().ok()?)
     }
 
@@ -248,7 +248,7 @@ impl Names {
     }
 
     /// Some of the wanted repositories with pushed images whose names the configuration gives to an upstream.
-    pub fn hidden(&self, view: &View, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<String>, metadata::Error> {
+    pub(crate) fn hidden(&self, view: &View, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<String>, metadata::Error> {
         let configured = Self { metadata: None, ..self.clone() };
         let (mut hidden, mut last) = (Vec::new(), None::<String>);
         loop {

@@ -34,7 +34,7 @@ pub(super) struct ArrivingAtNode {
 
 /// The nodes of the cluster.
 #[async_trait]
-pub trait Nodes: Send + Sync + 'static {
+pub(crate) trait Nodes: Send + Sync + 'static {
     /// Id of this node, and of the other live ones. `None` before this node has an ID.
     fn live(&self) -> Option<(u64, Vec<u64>)>;
 
@@ -171,7 +171,7 @@ impl Proxy {
     }
 
     /// Handler for the requests of other nodes. It does not keep the cache open.
-    pub fn handler(&self) -> Handler {
+    pub(crate) fn handler(&self) -> Handler {
         let proxy = Arc::downgrade(&self.0);
         Arc::new(move |request: Request<()>| {
             let proxy = proxy.upgrade().map(Proxy);

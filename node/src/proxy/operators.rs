@@ -12,7 +12,7 @@ use tracing::info;
 
 impl Proxy {
     /// State of the upstreams, which each get a request, and of the cache.
-    pub async fn status(&self) -> anyhow::Result<CacheStatus> {
+    pub(crate) async fn status(&self) -> anyhow::Result<CacheStatus> {
         let inner = &self.0;
         let reports = join_all(inner.upstreams.iter().map(|upstream| upstream.report())).await;
         let view = inner.parts.metadata.view()?;
@@ -32,7 +32,7 @@ impl Proxy {
     }
 
     /// Moves a cached tag to its present image at the upstream, however young that is.
-    pub async fn accept(&self, written: &str) -> anyhow::Result<Digest> {
+    pub(crate) async fn accept(&self, written: &str) -> anyhow::Result<Digest> {
         let (name, tag) = written.split_once(':').unwrap_or((written, "latest"));
         let place = name.parse().map(|name| self.0.names.find(&name, None));
         let (Ok(Place::Upstream(image)), Ok(tag)) = (place, tag.parse::<Tag>()) else {
@@ -51,7 +51,7 @@ impl Proxy {
     }
 
     /// Removes the cached images of an upstream, a single one, or all.
-    pub async fn purge(&self, name: Option<&str>, request: Option<RequestInfo>) -> anyhow::Result<Purged> {
+    pub(crate) async fn purge(&self, name: Option<&str>, request: Option<RequestInfo>) -> anyhow::Result<Purged> {
         let (upstreams, names, metadata) = (&self.0.upstreams, &self.0.names, &self.0.parts.metadata);
         let image = match name.filter(|name| upstreams.iter().all(|upstream| *upstream.name != **name)) {
             Some(name) => {

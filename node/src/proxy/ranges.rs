@@ -17,7 +17,7 @@ const TURN_MAX: Duration = Duration::from_secs(5);
 
 impl Arriving {
     /// Like [`Arriving::read`], but does not wait for a range that is far ahead. No digest covers its bytes then.
-    pub fn read_soon(&self, range: Range<u64>) -> ByteStream {
+    pub(crate) fn read_soon(&self, range: Range<u64>) -> ByteStream {
         if !self.fetches_ahead(&range) {
             return self.read(range);
         }

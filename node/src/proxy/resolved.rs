@@ -124,11 +124,11 @@ impl Proxy {
 }
 
 /// Worker that caches the tags of manifests that clients have requested by digest.
-pub struct Tagging(pub Proxy);
+pub(crate) struct Tagging(pub Proxy);
 
 impl Tagging {
     /// Time between two passes.
-    pub const INTERVAL: Duration = Duration::from_secs(5);
+    pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 }
 
 #[async_trait]

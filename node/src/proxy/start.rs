@@ -16,21 +16,8 @@ use anyhow::Context;
 use prometheus_client::registry::Registry as MetricsRegistry;
 use std::sync::Arc;
 
-/// Opens the cache, if there is a section `proxy`.
-pub fn open(
-    config: &Config,
-    raft: &Arc<RaftStore>,
-    registry: &Registry,
-    lifecycle: &Lifecycle,
-    metrics: &mut MetricsRegistry,
-) -> anyhow::Result<Option<Proxy>> {
-    let proxy = prepare(config, raft, registry, lifecycle, metrics)?;
-    raft.set_transfers(proxy.as_ref().map(Proxy::handler));
-    Ok(proxy)
-}
-
-/// Like [`open`], but the cache does not answer the other nodes yet.
-pub(crate) fn prepare(
+/// Opens the cache, if there is a section `proxy`. It does not answer the other nodes yet.
+pub(crate) fn open(
     config: &Config,
     raft: &Arc<RaftStore>,
     registry: &Registry,
@@ -51,7 +38,7 @@ pub(crate) fn prepare(
 
 /// Warns if the configuration gives names of existing repositories to an upstream. Fails only if
 /// the state cannot be read.
-pub fn check(proxy: &Proxy) -> anyhow::Result<()> {
+pub(crate) fn check(proxy: &Proxy) -> anyhow::Result<()> {
     let view = proxy.0.parts.metadata.view()?;
     if let Some(problem) = conflicts::problem(&proxy.names().hidden(&view, |_| true)?) {
         tracing::warn!("proxy: {problem}");
@@ -60,7 +47,7 @@ pub fn check(proxy: &Proxy) -> anyhow::Result<()> {
 }
 
 /// Starts the workers. Cached images from before are also removed without a section `proxy`.
-pub fn run(proxy: Option<&Proxy>, metadata: Arc<dyn MetadataStore>, supervisor: &Supervisor) {
+pub(crate) fn run(proxy: Option<&Proxy>, metadata: Arc<dyn MetadataStore>, supervisor: &Supervisor) {
     supervisor.run(Eviction::new(metadata, proxy.map(|proxy| &proxy.0.config)), Eviction::INTERVAL);
     if let Some(proxy) = proxy {
         Conflicts::run(proxy.clone(), supervisor);
@@ -70,6 +57,6 @@ pub fn run(proxy: Option<&Proxy>, metadata: Arc<dyn MetadataStore>, supervisor: 
 }
 
 /// The names that belong to upstreams, if there is a section `proxy`.
-pub fn upstreams(config: &Config) -> Option<Arc<dyn Upstreams>> {
+pub(crate) fn upstreams(config: &Config) -> Option<Arc<dyn Upstreams>> {
     Some(Arc::new(Names::new(config.proxy.as_ref()?)))
 }

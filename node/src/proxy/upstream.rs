@@ -87,7 +87,7 @@ pub(super) struct Head {
 }
 
 /// A client for another registry, which cannot send it everywhere. Reads the password file, if there is one.
-pub fn client_for(config: &config::Upstream, settings: Settings) -> anyhow::Result<client::Registry> {
+pub(crate) fn client_for(config: &config::Upstream, settings: Settings) -> anyhow::Result<client::Registry> {
     let credentials = match config.login.clone() {
         Login::Anonymous => Credentials::Anonymous,
         Login::Password(username, password) => Credentials::Password { username, password },

@@ -118,33 +118,33 @@ pub(super) fn is_damage(error: &io::Error) -> bool {
 }
 
 /// Failure with which a node stops when it learns that it was removed.
-pub fn removal(node: u64) -> Failure {
+pub(crate) fn removal(node: u64) -> Failure {
     let reason =
         format!("{}: to let it join as a new node, empty its data directory, or delete its volume", node_removed(node));
     Failure { reason, lasts: true }
 }
 
 /// Metadata error of a node that has no id yet.
-pub fn not_yet() -> metadata::Error {
+pub(crate) fn not_yet() -> metadata::Error {
     metadata::Error::NoQuorum("this node is not part of a cluster yet".to_owned())
 }
 
 /// Metadata error for a failure of the local stores or of openraft.
-pub fn storage_error(reason: impl ToString) -> metadata::Error {
+pub(crate) fn storage_error(reason: impl ToString) -> metadata::Error {
     metadata::Error::Storage(Arc::new(Error::Raft(reason.to_string())))
 }
 
 /// The state file has another format than the one that its reader knows.
 #[derive(Debug, thiserror::Error)]
 #[error("the state file has format {found}")]
-pub struct OtherFormat {
+pub(crate) struct OtherFormat {
     found: u32,
     known: u32,
 }
 
 impl OtherFormat {
     /// The error of a reader for the format `known`.
-    pub fn error(found: u32, known: u32) -> io::Error {
+    pub(crate) fn error(found: u32, known: u32) -> io::Error {
         io::Error::new(io::ErrorKind::Unsupported, Self { found, known })
     }
 }

@@ -65,7 +65,7 @@ const CLIENT_SECONDS: u64 = 10;
 
 /// Reason why a node has not started Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wait {
+pub(crate) struct Wait {
     /// Cause and next step.
     pub reason: String,
     /// Empty if the wait ends by itself, or if the monitor of the store knows them.
@@ -78,18 +78,18 @@ pub struct Wait {
 
 impl Wait {
     /// A wait that the start of other nodes does not end.
-    pub fn because(reason: String) -> Self {
+    pub(crate) fn because(reason: String) -> Self {
         Self { reason, remedies: Vec::new(), is_for_others: false, soundness: Soundness::Doubted }
     }
 
     /// The same, if an operator can end it.
-    pub fn with_remedies(reason: String, remedies: impl Into<Vec<admin::Remedy>>) -> Self {
+    pub(crate) fn with_remedies(reason: String, remedies: impl Into<Vec<admin::Remedy>>) -> Self {
         Self { remedies: remedies.into(), ..Self::because(reason) }
     }
 }
 
 /// State shared by the services, the bootstrap and the store.
-pub struct Host {
+pub(crate) struct Host {
     /// `data_dir`
     pub dir: PathBuf,
     /// Section `cluster` of the configuration. `None` for a single node.
@@ -173,10 +173,10 @@ pub struct Host {
 }
 
 /// Returns the reason why a node does not serve clients, or why their pushes are not safe.
-pub type Problem = Box<dyn Fn() -> Option<String> + Send + Sync>;
+pub(crate) type Problem = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// Parts that run once the node has an id.
-pub struct Parts {
+pub(crate) struct Parts {
     /// openraft and its stores.
     pub replica: Arc<Replica>,
     /// Proposes changes of the metadata.
@@ -189,24 +189,24 @@ pub struct Parts {
 
 impl Host {
     /// Address, name and disk id of this node.
-    pub fn info(&self) -> NodeInfo {
+    pub(crate) fn info(&self) -> NodeInfo {
         let address = self.cluster.as_ref().map(|cluster| cluster.advertise.clone()).unwrap_or_default();
         NodeInfo { name: address.clone(), address, disk_id: self.identity.get().disk_id }
     }
 
     /// Addresses of `cluster.peers`, with or without this node.
-    pub async fn listed_peers(&self) -> Vec<String> {
+    pub(crate) async fn listed_peers(&self) -> Vec<String> {
         names::peers(self.cluster.as_ref()).await
     }
 
     /// Runs a task on the runtime of Raft. The node waits for it when it stops.
-    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         // In a box, so that tokio's code for a task is compiled only once.
         self.tasks.spawn_on(task.boxed(), &self.runtime);
     }
 
     /// Reason why this node must not change or confirm anything, if there is one.
-    pub fn fence(&self) -> Option<String> {
+    pub(crate) fn fence(&self) -> Option<String> {
         self.fence_with_remedies().map(|fence| fence.text)
     }
 
@@ -238,7 +238,7 @@ impl Host {
     }
 
     /// All problems of this node.
-    pub fn list_problems(&self) -> Vec<admin::Problem> {
+    pub(crate) fn list_problems(&self) -> Vec<admin::Problem> {
         let applied = self.parts().map_or(0, |parts| parts.replica.state.applied_index());
         let refused =
             self.refused_snapshot.get().filter(|refused| applied < refused.1).map(|refused| refused.0.clone());
@@ -288,12 +288,12 @@ impl Host {
     }
 
     /// True if this node does not vote until the blob store answers, a majority decides, or an operator does.
-    pub fn is_held(&self) -> bool {
+    pub(crate) fn is_held(&self) -> bool {
         self.conflict.get().is_some() || self.wait.get().is_some_and(|wait| !wait.is_for_others)
     }
 
     /// Result of the last check of the blob store, for other nodes.
-    pub fn store_state(&self) -> wire::StoreState {
+    pub(crate) fn store_state(&self) -> wire::StoreState {
         match self.store_state.get().as_deref() {
             Some((checked, state)) => wire::StoreState { age_ms: millis(checked.elapsed()), ..*state },
             None => wire::StoreState { sharing: wire::store_state::Sharing::Unproven.into(), ..Default::default() },
@@ -313,17 +313,17 @@ impl Host {
     }
 
     /// Name of the cluster.
-    pub fn cluster_name(&self) -> &str {
+    pub(crate) fn cluster_name(&self) -> &str {
         self.cluster.as_ref().map_or("", |cluster| &cluster.name)
     }
 
     /// The parts, once the node has an id.
-    pub fn parts(&self) -> Option<&Parts> {
+    pub(crate) fn parts(&self) -> Option<&Parts> {
         self.parts.get()
     }
 
     /// Waits for the parts until `deadline`.
-    pub async fn parts_by(&self, deadline: Instant) -> Option<&Parts> {
+    pub(crate) async fn parts_by(&self, deadline: Instant) -> Option<&Parts> {
         if let Some(parts) = self.parts.get() {
             return Some(parts);
         }
@@ -334,7 +334,7 @@ impl Host {
     }
 
     /// Stops this node, which was removed from the cluster. With `cluster.forgetafter`, its next start joins as a new node.
-    pub fn fail_as_removed(&self, node_id: u64) {
+    pub(crate) fn fail_as_removed(&self, node_id: u64) {
         let rejoins = self.cluster.as_ref().is_some_and(|cluster| cluster.forget_after.is_some());
         let Failure { reason, lasts } = match rejoins.then(|| Aside::Removed.request(&self.dir)) {
             Some(Ok(_)) => Failure {
@@ -347,7 +347,7 @@ impl Host {
     }
 
     /// Reports a fatal failure of the Raft part.
-    pub fn fail(&self, reason: String, lasts: bool) {
+    pub(crate) fn fail(&self, reason: String, lasts: bool) {
         tracing::error!(reason, "raft stopped after a fatal error");
         self.failed.send_replace(Some(Failure { reason, lasts }));
     }

@@ -15,24 +15,24 @@ pub const SLOW: Duration = Duration::from_millis(75);
 
 /// The last durations of an operation.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Delay([Duration; 3]);
+pub(crate) struct Delay([Duration; 3]);
 
 impl Delay {
     /// Records a duration.
-    pub fn add(&mut self, took: Duration) {
+    pub(crate) fn add(&mut self, took: Duration) {
         self.0.rotate_right(1);
         self.0[0] = took;
     }
 
     /// The shortest of the last durations: a single late answer is no slow disk or network.
-    pub fn get(&self) -> Duration {
+    pub(crate) fn get(&self) -> Duration {
         self.0.iter().copied().min().unwrap_or_default()
     }
 }
 
 /// Measures of the other members.
 #[derive(Default)]
-pub struct Measures(Mutex<BTreeMap<u64, Measured>>);
+pub(crate) struct Measures(Mutex<BTreeMap<u64, Measured>>);
 
 #[derive(Default)]
 struct Measured {
@@ -54,7 +54,7 @@ impl Measures {
     }
 
     /// Records an answer of `node` to a call that began at `asked`. `wall_ms` is 0 from versions that do not send it.
-    pub fn note(&self, node: u64, asked: Instant, wall_ms: u64) {
+    pub(crate) fn note(&self, node: u64, asked: Instant, wall_ms: u64) {
         let mut all = self.lock();
         let measured = all.entry(node).or_default();
         measured.round_trip.add(asked.elapsed());
@@ -62,18 +62,18 @@ impl Measures {
     }
 
     /// Time that `node` takes to answer.
-    pub fn round_trip(&self, node: u64) -> Option<Duration> {
+    pub(crate) fn round_trip(&self, node: u64) -> Option<Duration> {
         Some(self.lock().get(&node)?.round_trip.get())
     }
 
     /// Present time on the clock of `node`.
-    pub fn clock(&self, node: u64) -> Option<u64> {
+    pub(crate) fn clock(&self, node: u64) -> Option<u64> {
         self.lock().get(&node)?.wall_ms()
     }
 
     /// Time on which most nodes agree, in Unix milliseconds. `None` if no other clock is known. `last` returns the latest time in
     /// the metadata.
-    pub fn agreed(&self, last: impl FnOnce() -> u64) -> Option<u64> {
+    pub(crate) fn agreed(&self, last: impl FnOnce() -> u64) -> Option<u64> {
         let others: Vec<u64> = self.lock().values().filter_map(Measured::wall_ms).collect();
         (!others.is_empty()).then(|| agree(clock::wall_ms(), others, last))
     }

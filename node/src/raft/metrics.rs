@@ -10,7 +10,7 @@ use prometheus_client::{
 };
 
 /// Raft metrics of one node.
-pub struct Metrics {
+pub(crate) struct Metrics {
     /// 1 on the leader.
     pub is_leader: Gauge,
     /// Node id of the leader; 0 if unknown.
@@ -55,7 +55,7 @@ pub struct Metrics {
 
 /// Metrics of the checkpoints of the state. Clones share their values.
 #[derive(Clone)]
-pub struct CheckpointMetrics {
+pub(crate) struct CheckpointMetrics {
     /// Duration of a checkpoint.
     pub seconds: Histogram,
     /// Size of the overlay that it has written.
@@ -64,7 +64,7 @@ pub struct CheckpointMetrics {
 
 impl Metrics {
     /// Registers all metrics.
-    pub fn register(registry: &mut Registry) -> Self {
+    pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self {
             is_leader: Gauge::default(),
             leader: Gauge::default(),

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// Optional value that can be replaced at any time.
-pub struct Slot<T>(Mutex<Option<Arc<T>>>);
+pub(crate) struct Slot<T>(Mutex<Option<Arc<T>>>);
 
 impl<T> Default for Slot<T> {
     fn default() -> Self {
@@ -14,12 +14,12 @@ impl<T> Default for Slot<T> {
 
 impl<T> Slot<T> {
     /// Current value.
-    pub fn get(&self) -> Option<Arc<T>> {
+    pub(crate) fn get(&self) -> Option<Arc<T>> {
         self.0.lock().clone()
     }
 
     /// Replaces the value.
-    pub fn store(&self, new: Option<Arc<T>>) {
+    pub(crate) fn store(&self, new: Option<Arc<T>>) {
         *self.0.lock() = new;
     }
 }

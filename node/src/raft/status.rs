@@ -109,7 +109,7 @@ pub(super) fn of(host: &Host) -> Status {
 }
 
 /// Answers a comparison request of the node `asker`.
-pub async fn answer(
+pub(crate) async fn answer(
     host: &Host,
     opened: &Opened,
     asker: u64,

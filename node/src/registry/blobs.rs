@@ -23,7 +23,7 @@ const DIRECT_BLOCKS: u64 = 16;
 
 /// A blob that a repository holds.
 #[derive(Clone, Debug)]
-pub struct Blob {
+pub(crate) struct Blob {
     /// Its digest.
     pub digest: Digest,
     /// Its size in bytes.
@@ -36,7 +36,7 @@ pub struct Blob {
 
 /// Effect of a delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deleted {
+pub(crate) enum Deleted {
     /// The blob or manifest is gone.
     Now,
     /// Manifests of the repository still need it. It is removed after they are deleted.
@@ -47,7 +47,7 @@ impl Registry {
     /// Checks that a repository holds a blob, and returns its size. A damaged blob counts as absent, so that clients push it
     /// again. A client may skip the push of an existing blob, so the blob must stay: if nothing references its link, the lease of
     /// the link is renewed first, at most once per half of its length.
-    pub async fn stat_blob(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Served<Blob>, Error> {
+    pub(crate) async fn stat_blob(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Served<Blob>, Error> {
         let name = grant.repository();
         let find = |view: &View, age| {
             let Some(repository) = view.repository(name)? else { return Ok(None) };
@@ -64,7 +64,7 @@ impl Registry {
     }
 
     /// Like [`Registry::stat_blob`], for a caller who may push. A purge then waits for that push before it frees the blob.
-    pub async fn stat_blob_for_push(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Served<Blob>, Error> {
+    pub(crate) async fn stat_blob_for_push(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Served<Blob>, Error> {
         let request = self.claim_layer(grant.repository().as_str(), &digest, Use::Check);
         let blob = self.stat_blob(grant, digest).await?;
         request.confirm();
@@ -83,7 +83,7 @@ impl Registry {
     }
 
     /// A blob, ready for [`Registry::read_blob`].
-    pub async fn blob(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Served<Blob>, Error> {
+    pub(crate) async fn blob(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Served<Blob>, Error> {
         let find = |view: &View, _| match linked(view, grant.repository(), digest)? {
             Some(blob) => Ok(Some((view.segments(&blob.segment_list, blob.segments)?, blob))),
             None => Ok(None),
@@ -112,7 +112,7 @@ impl Registry {
 
     /// A URL from which the client at this address can read the whole blob. `None` if this node sends it: because of the rules
     /// for redirects, because the store has no URLs, or because the blob does not consist of exactly one object.
-    pub async fn blob_url(&self, blob: &Blob, client: Option<IpAddr>) -> Result<Option<String>, Error> {
+    pub(crate) async fn blob_url(&self, blob: &Blob, client: Option<IpAddr>) -> Result<Option<String>, Error> {
         match blob.segments.as_slice() {
             [] => Ok(None),
             [segment] => self.object_url(segment, client).await,
@@ -144,7 +144,7 @@ impl Registry {
     }
 
     /// Reads the bytes `range` of a blob; the range must lie within its size. The first object is opened before this returns.
-    pub async fn read_blob(&self, blob: Blob, range: Range<u64>) -> Result<ByteStream, Error> {
+    pub(crate) async fn read_blob(&self, blob: Blob, range: Range<u64>) -> Result<ByteStream, Error> {
         self.read_ranges(blob, [range].into()).await
     }
 
@@ -186,7 +186,7 @@ impl Registry {
 
     /// Removes a blob from a repository, unless manifests still reference it. Garbage collection removes it after the last of
     /// them.
-    pub async fn delete_blob(&self, grant: &Grant<Delete>, digest: Digest) -> Result<Deleted, Error> {
+    pub(crate) async fn delete_blob(&self, grant: &Grant<Delete>, digest: Digest) -> Result<Deleted, Error> {
         let name = grant.repository();
         let command = wire::DeleteBlobLink { repository: name.to_string(), digest: digest.to_bytes().into() };
         match self.write(grant, command).await? {

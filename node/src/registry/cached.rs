@@ -13,13 +13,6 @@ use uuid::Uuid;
 const COMMIT_WAITS: u32 = 3;
 
 impl Registry {
-    /// Stores a blob of an upstream.
-    pub async fn cache_blob(&self, grant: &Grant<Cache>, digest: Digest, body: Body) -> Result<Committed, Error> {
-        let push: Grant<Push> = grant.to();
-        let stored = self.upload(&push, digest, Chunk { body, start: None }).await;
-        self.await_commit(&push, digest, stored).await
-    }
-
     /// The same without hashing, in a new upload session with this id. The body must end with an error unless its bytes have this
     /// digest.
     pub(crate) async fn cache_verified_blob(
@@ -50,14 +43,14 @@ impl Registry {
     }
 
     /// True if any repository has an intact blob with this digest. Clients must not be told.
-    pub async fn has_anywhere(&self, _: &Grant<Cache>, digest: Digest) -> Result<bool, Error> {
+    pub(crate) async fn has_anywhere(&self, _: &Grant<Cache>, digest: Digest) -> Result<bool, Error> {
         // Without a leader, it could not be linked.
         Ok(!self.is_degraded() && self.view().await?.blob_anywhere(&digest)?.is_some_and(|blob| !blob.suspect))
     }
 
     /// Links a blob that another repository has. The upstream must have confirmed that it has this blob, too: otherwise a manifest
     /// that an attacker made would give access to the blobs of others. Returns false if the blob is gone.
-    pub async fn cache_link(&self, grant: &Grant<Cache>, digest: Digest) -> Result<bool, Error> {
+    pub(crate) async fn cache_link(&self, grant: &Grant<Cache>, digest: Digest) -> Result<bool, Error> {
         let (to, digest) = (grant.repository().to_string(), digest.to_bytes().into());
         let command = wire::MountBlob { from: None, to, digest, new_repository_id: new_id() };
         Ok(matches!(self.write(&grant.to::<Push>(), command).await?, MountOutcome::BlobMounted(_)))
@@ -68,7 +61,7 @@ impl Registry {
     ///
     /// # Errors
     /// [`Error::DigestMismatch`], or an error of the metadata store.
-    pub async fn cache_manifest(
+    pub(crate) async fn cache_manifest(
         &self,
         grant: &Grant<Cache>,
         digest: Digest,

@@ -10,7 +10,7 @@ pub(super) const SHORT_MAX: usize = 1_000;
 
 /// One page of a listing, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Page {
+pub(crate) struct Page {
     /// The names.
     pub names: Vec<String>,
     /// Set if more may follow: the next page starts after this name.
@@ -28,7 +28,12 @@ impl Page {
 
 impl Registry {
     /// At most `limit` names after `last` of the repositories that the caller may read.
-    pub async fn repositories(&self, listing: &Listing, last: Option<&str>, limit: usize) -> Result<Page, Error> {
+    pub(crate) async fn repositories(
+        &self,
+        listing: &Listing,
+        last: Option<&str>,
+        limit: usize,
+    ) -> Result<Page, Error> {
         let view = self.view().await?;
         if listing.everything().is_some() && limit <= SHORT_MAX {
             let names = view.repositories(last, limit + 1)?;

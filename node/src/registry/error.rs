@@ -5,14 +5,14 @@ use futures_util::stream::BoxStream;
 use uuid::Uuid;
 
 /// Cause of an incomplete request body.
-pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
+pub(crate) type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A request body. It ends with an error if the client disconnects or stops sending.
-pub type Body = BoxStream<'static, Result<Bytes, BodyError>>;
+pub(crate) type Body = BoxStream<'static, Result<Bytes, BodyError>>;
 
 /// Errors of the registry, in the terms of the distribution specification.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// No such repository.
     #[error("repository {0} not found")]
     NameUnknown(RepositoryName),

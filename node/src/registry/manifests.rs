@@ -19,7 +19,7 @@ pub(super) const CONDITION_ATTEMPTS: u32 = 8;
 
 /// A manifest without its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Manifest {
+pub(crate) struct Manifest {
     /// Its digest.
     pub digest: Digest,
     /// The media type it was put with.
@@ -30,7 +30,7 @@ pub struct Manifest {
 
 /// A manifest with its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredManifest {
+pub(crate) struct StoredManifest {
     /// Digest, media type and size of the manifest.
     pub manifest: Manifest,
     /// The bytes as received.
@@ -38,7 +38,7 @@ pub struct StoredManifest {
 }
 
 /// A manifest to put.
-pub struct NewManifest<'a> {
+pub(crate) struct NewManifest<'a> {
     /// Its digest, or the tag that will point to it.
     pub reference: &'a Reference,
     /// More tags that will point to it.
@@ -55,11 +55,11 @@ pub struct NewManifest<'a> {
 
 /// Returns true if a write may proceed. The argument is the digest to which its reference currently resolves; for a push by
 /// digest with one tag, that of the tag.
-pub type Condition<'a> = &'a (dyn Fn(Option<&Digest>) -> bool + Send + Sync);
+pub(crate) type Condition<'a> = &'a (dyn Fn(Option<&Digest>) -> bool + Send + Sync);
 
 /// A manifest that was put.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ManifestPut {
+pub(crate) struct ManifestPut {
     /// Its digest.
     pub digest: Digest,
     /// Digest of its `subject`.
@@ -72,7 +72,7 @@ pub struct ManifestPut {
 
 /// Allowed URLs of layers that are stored outside the registry.
 #[derive(Clone, Debug, Default)]
-pub struct LayerUrls {
+pub(crate) struct LayerUrls {
     /// If not empty, a URL must match at least one of them.
     pub allow: Vec<Regex>,
     /// A URL must match none of them.
@@ -92,7 +92,11 @@ impl LayerUrls {
 
 impl Registry {
     /// A manifest without its bytes. A manifest that needs a damaged blob counts as absent, so that clients push both again.
-    pub async fn stat_manifest(&self, grant: &Grant<Pull>, reference: &Reference) -> Result<Served<Manifest>, Error> {
+    pub(crate) async fn stat_manifest(
+        &self,
+        grant: &Grant<Pull>,
+        reference: &Reference,
+    ) -> Result<Served<Manifest>, Error> {
         let intact = |view: &View, repository: RepositoryId, manifest: Manifest| {
             let damaged = view.needs_suspect(repository, &manifest.digest)?;
             Ok(Some(manifest).filter(|_| !damaged))
@@ -101,7 +105,11 @@ impl Registry {
     }
 
     /// A manifest with its bytes.
-    pub async fn manifest(&self, grant: &Grant<Pull>, reference: &Reference) -> Result<Served<StoredManifest>, Error> {
+    pub(crate) async fn manifest(
+        &self,
+        grant: &Grant<Pull>,
+        reference: &Reference,
+    ) -> Result<Served<StoredManifest>, Error> {
         let with_body = |view: &View, repository: RepositoryId, manifest: Manifest| {
             let body = view.manifest_body(repository, &manifest.digest)?;
             Ok(body.map(|body| StoredManifest { manifest, body }))
@@ -179,7 +187,7 @@ impl Registry {
     }
 
     /// Stores a manifest and its tags in one atomic step.
-    pub async fn put_manifest(&self, grant: &Grant<Push>, new: NewManifest<'_>) -> Result<ManifestPut, Error> {
+    pub(crate) async fn put_manifest(&self, grant: &Grant<Push>, new: NewManifest<'_>) -> Result<ManifestPut, Error> {
         self.put_manifest_with_gaps(grant, new, false).await
     }
 
@@ -337,7 +345,7 @@ impl Registry {
 
     /// Deletes a manifest and all its tags. If an index lists the manifest, only the tags are deleted: garbage collection removes
     /// the manifest after its last index.
-    pub async fn delete_manifest(
+    pub(crate) async fn delete_manifest(
         &self,
         grant: &Grant<Delete>,
         digest: Digest,

@@ -45,22 +45,22 @@ mod uploads;
 pub(crate) mod walk;
 mod write;
 
-pub use blobs::{Blob, Deleted};
-pub use catalog::Page;
+pub(crate) use blobs::{Blob, Deleted};
+pub(crate) use catalog::Page;
 pub(crate) use catalog::list_in_scope;
 pub(crate) use deletion::{Deletion, Initiator};
-pub use error::{Body, BodyError, Error};
-pub use manifests::{Condition, LayerUrls, Manifest, NewManifest, StoredManifest};
+pub(crate) use error::{Body, BodyError, Error};
+pub(crate) use manifests::{Condition, LayerUrls, Manifest, NewManifest, StoredManifest};
 pub(crate) use manifests::{foreign_layers, put_command};
 pub(crate) use pulls::Puller;
-pub use read::Served;
-pub use referrers::{Referrer, Referrers};
-pub use settings::Settings;
-pub use trash::Selected;
-pub use trust::Objection;
+pub(crate) use read::Served;
+pub(crate) use referrers::{Referrer, Referrers};
+pub(crate) use settings::Settings;
+pub(crate) use trash::Selected;
+pub(crate) use trust::Objection;
 pub(crate) use uploads::new_id;
-pub use uploads::{Chunk, Committed, Source, Upload};
-pub use write::Upstreams;
+pub(crate) use uploads::{Chunk, Committed, Source, Upload};
+pub(crate) use write::Upstreams;
 
 use crate::{
     blobcache::Hot,
@@ -83,7 +83,7 @@ use uuid::Uuid;
 
 /// The operations of the registry. Cheap to clone.
 #[derive(Clone)]
-pub struct Registry(Arc<Inner>);
+pub(crate) struct Registry(Arc<Inner>);
 
 struct Inner {
     metadata: Arc<dyn MetadataStore>,
@@ -122,7 +122,7 @@ impl Registry {
     }
 
     /// A registry over one metadata store and one blob store. Commits run as tasks of `lifecycle`.
-    pub fn new(
+    pub(crate) fn new(
         metadata: Arc<dyn MetadataStore>,
         blobs: Arc<dyn BlobStore>,
         lifecycle: Lifecycle,
@@ -206,7 +206,7 @@ impl Registry {
     }
 
     /// The settings.
-    pub fn settings(&self) -> &Settings {
+    pub(crate) fn settings(&self) -> &Settings {
         &self.0.settings
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 /// A value that was read, and how old it may be.
 #[derive(Clone, Debug)]
-pub struct Served<T> {
+pub(crate) struct Served<T> {
     /// The value that was read.
     pub value: T,
     /// Age of the local state that was read; `None` if a leader was reachable.

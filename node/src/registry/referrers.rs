@@ -21,7 +21,7 @@ const BATCH: usize = 100;
 
 /// A manifest that refers to another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Referrer {
+pub(crate) struct Referrer {
     /// Its digest.
     pub digest: Digest,
     /// Its media type.
@@ -36,7 +36,7 @@ pub struct Referrer {
 
 /// One page of referrers, in digest order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Referrers {
+pub(crate) struct Referrers {
     /// The referrers that match the filter.
     pub page: Vec<Referrer>,
     /// Set if more may follow: the next page starts after this digest, which need not be on this page.
@@ -45,7 +45,7 @@ pub struct Referrers {
 
 impl Referrers {
     /// The first page of a list in digest order. It has at most `limit` referrers, and fewer if they are large.
-    pub fn first_of<'a>(referrers: impl Iterator<Item = &'a Referrer>, limit: usize) -> Self {
+    pub(crate) fn first_of<'a>(referrers: impl Iterator<Item = &'a Referrer>, limit: usize) -> Self {
         let (mut page, mut bytes) = (Vec::<Referrer>::new(), 0);
         for referrer in referrers {
             bytes += cost(referrer);
@@ -61,7 +61,7 @@ impl Referrers {
 impl Registry {
     /// At most `limit` referrers of `subject` after the digest `after`, optionally of one artifact type. The page is empty if the
     /// repository does not exist.
-    pub async fn referrers(
+    pub(crate) async fn referrers(
         &self,
         grant: &Grant<Pull>,
         subject: &Digest,

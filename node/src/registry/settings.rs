@@ -12,7 +12,7 @@ const URL_LIFE_MIN: Duration = Duration::from_secs(10);
 
 /// Options set by the operator, and time limits.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// True if clients may change nothing.
     pub read_only: bool,
     /// Names that clients may not change, because they belong to other registries.
@@ -105,7 +105,7 @@ impl Settings {
     }
 
     /// Settings of a node with this configuration.
-    pub fn of(config: &Config, upstreams: Option<Arc<dyn Upstreams>>) -> Self {
+    pub(crate) fn of(config: &Config, upstreams: Option<Arc<dyn Upstreams>>) -> Self {
         let Config { storage, validation, pages, gc, .. } = config;
         let defaults = Self::default();
         Self {

@@ -10,7 +10,7 @@ use flotilla_proto::wire::metadata as wire;
 
 impl Registry {
     /// At most `limit` tags of a repository after `last`.
-    pub async fn tags(&self, grant: &Grant<Pull>, last: Option<&str>, limit: usize) -> Result<Page, Error> {
+    pub(crate) async fn tags(&self, grant: &Grant<Pull>, last: Option<&str>, limit: usize) -> Result<Page, Error> {
         Ok(self.served_tags(grant, last, limit, |page| page).await?.value)
     }
 
@@ -38,14 +38,14 @@ impl Registry {
     }
 
     /// Time at which a tag was set, in Unix milliseconds, if it still has this digest. Call it after a read of the tag.
-    pub fn pushed(&self, grant: &Grant<Pull>, tag: &Tag, digest: Digest) -> Result<Option<u64>, Error> {
+    pub(crate) fn pushed(&self, grant: &Grant<Pull>, tag: &Tag, digest: Digest) -> Result<Option<u64>, Error> {
         let view = self.0.metadata.view()?;
         let Some(repository) = view.repository(grant.repository())? else { return Ok(None) };
         Ok(view.tag(repository.id, tag)?.filter(|tagged| tagged.digest == digest).map(|tagged| tagged.at_wall))
     }
 
     /// Deletes a tag, but not its manifest.
-    pub async fn delete_tag(
+    pub(crate) async fn delete_tag(
         &self,
         grant: &Grant<Delete>,
         tag: &Tag,
@@ -78,7 +78,7 @@ impl Registry {
     }
 
     /// Points a tag to another manifest of its repository, as a push does, if it still points to `from`.
-    pub async fn move_tag(&self, grant: &Grant<Push>, tag: &Tag, from: Digest, to: Digest) -> Result<(), Error> {
+    pub(crate) async fn move_tag(&self, grant: &Grant<Push>, tag: &Tag, from: Digest, to: Digest) -> Result<(), Error> {
         let (name, view) = (grant.repository(), self.view().await?);
         let id = view.repository(name)?.ok_or_else(|| Error::NameUnknown(name.clone()))?.id;
         let gone = || {

@@ -20,7 +20,7 @@ use std::str::FromStr;
 
 /// A tag or manifest to change: `tag`, `digest`, or `tag@digest` for a tag that must still point to this manifest.
 #[derive(Clone, Debug)]
-pub struct Selected {
+pub(crate) struct Selected {
     /// The tag or digest.
     pub reference: Reference,
     expected: Option<Digest>,
@@ -45,7 +45,7 @@ impl FromStr for Selected {
 
 impl Registry {
     /// Deletes a tag, or a manifest with its tags. [`Error::Conflict`] if an index lists the manifest.
-    pub async fn delete(&self, grant: &Grant<Delete>, selected: &Selected) -> Result<(), Error> {
+    pub(crate) async fn delete(&self, grant: &Grant<Delete>, selected: &Selected) -> Result<(), Error> {
         let is_expected =
             |now: Option<&Digest>| now.zip(selected.expected).is_none_or(|(now, expected)| *now == expected);
         let digest = match &selected.reference {
@@ -102,7 +102,7 @@ impl Registry {
 
     /// Puts a deleted tag or manifest back. A tag brings its manifest with it, and a manifest the tags that were deleted with it.
     /// So it is no error if it is back already: then the result is `None`, and else the number of restored tags.
-    pub async fn undelete(&self, grant: &Grant<Delete>, selected: &Selected) -> Result<Option<u64>, Error> {
+    pub(crate) async fn undelete(&self, grant: &Grant<Delete>, selected: &Selected) -> Result<Option<u64>, Error> {
         let (name, mut tags) = (grant.repository(), None);
         // At most the manifest, and then the tag.
         for _ in 0..2 {
@@ -114,7 +114,7 @@ impl Registry {
 
     /// Restores a deleted tag, or a deleted manifest with its tags, except for tags that exist again. Returns the number of restored
     /// tags.
-    pub async fn restore(&self, grant: &Grant<Delete>, reference: &Reference) -> Result<u64, Error> {
+    pub(crate) async fn restore(&self, grant: &Grant<Delete>, reference: &Reference) -> Result<u64, Error> {
         // They come first, so that the image is never back without them.
         for attachment in self.attachments_in_trash(grant.repository(), reference).await? {
             self.restore_one(grant, &Reference::Digest(attachment)).await?;
@@ -188,7 +188,7 @@ impl Registry {
     }
 
     /// Moves a repository to the trash. Its name is free at once. A cached one is deleted for good.
-    pub async fn delete_repository(&self, grant: &Grant<Delete>) -> Result<(), Error> {
+    pub(crate) async fn delete_repository(&self, grant: &Grant<Delete>) -> Result<(), Error> {
         let name = grant.repository();
         let view = self.view().await?;
         let is_final = view.repository(name)?.is_some_and(|it| it.cached);

@@ -31,7 +31,7 @@ use uuid::Uuid;
 
 /// An open upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Upload {
+pub(crate) struct Upload {
     /// Its id.
     pub id: Uuid,
     /// Number of bytes received: the offset of the next chunk.
@@ -40,7 +40,7 @@ pub struct Upload {
 
 /// Source of a mounted blob.
 #[derive(Clone, Debug)]
-pub enum Source {
+pub(crate) enum Source {
     /// A repository that the caller may read.
     Repository(Grant<Pull>),
     /// Any repository that holds the blob.
@@ -49,7 +49,7 @@ pub enum Source {
 
 /// An upload that became a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Committed {
+pub(crate) struct Committed {
     /// Digest of the blob.
     pub digest: Digest,
     /// Size of the blob in bytes.
@@ -57,7 +57,7 @@ pub struct Committed {
 }
 
 /// Body of one upload request.
-pub struct Chunk {
+pub(crate) struct Chunk {
     /// The bytes.
     pub body: Body,
     /// Position of the first one in the blob, if the client stated it.
@@ -84,7 +84,7 @@ enum SessionState {
 
 impl Registry {
     /// Opens an upload whose bytes are hashed with `algorithm`.
-    pub async fn open_upload(&self, grant: &Grant<Push>, algorithm: Algorithm) -> Result<Upload, Error> {
+    pub(crate) async fn open_upload(&self, grant: &Grant<Push>, algorithm: Algorithm) -> Result<Upload, Error> {
         self.begin_session_if_allowed(grant, Uuid::new_v4(), algorithm).await
     }
 
@@ -116,7 +116,7 @@ impl Registry {
     }
 
     /// Uploads a whole blob in one request.
-    pub async fn upload(&self, grant: &Grant<Push>, digest: Digest, chunk: Chunk) -> Result<Committed, Error> {
+    pub(crate) async fn upload(&self, grant: &Grant<Push>, digest: Digest, chunk: Chunk) -> Result<Committed, Error> {
         let id = Uuid::new_v4();
         let session = self.open_new_session(grant, id, digest.algorithm()).await?;
         let result = self.finish_session(grant, session, digest, chunk).await;
@@ -174,7 +174,7 @@ impl Registry {
     }
 
     /// Mounts a blob from another repository into `to`. Returns its size, or `None` if the source does not have it.
-    pub async fn mount(&self, from: &Source, to: &Grant<Push>, digest: Digest) -> Result<Option<u64>, Error> {
+    pub(crate) async fn mount(&self, from: &Source, to: &Grant<Push>, digest: Digest) -> Result<Option<u64>, Error> {
         let request = self.claim_layer(to.repository().as_str(), &digest, Use::Mount);
         let view = self.view().await?;
         let there = match from {
@@ -205,13 +205,13 @@ impl Registry {
     }
 
     /// Progress of an upload.
-    pub async fn upload_status(&self, grant: &Grant<Push>, id: Uuid) -> Result<Upload, Error> {
+    pub(crate) async fn upload_status(&self, grant: &Grant<Push>, id: Uuid) -> Result<Upload, Error> {
         let session = self.open_session(grant, id).await?;
         Ok(Upload { id, offset: session.record.offset })
     }
 
     /// Appends a chunk. Nothing is recorded if the body ends early.
-    pub async fn write_chunk(&self, grant: &Grant<Push>, id: Uuid, mut chunk: Chunk) -> Result<Upload, Error> {
+    pub(crate) async fn write_chunk(&self, grant: &Grant<Push>, id: Uuid, mut chunk: Chunk) -> Result<Upload, Error> {
         self.check_write(grant)?;
         let _request = self.begin_push_request(grant.repository().as_str());
         let session = self.open_session(grant, id).await?;
@@ -257,7 +257,7 @@ impl Registry {
     }
 
     /// Appends the last chunk and commits the upload as the blob `digest`. Repeating a successful call succeeds again.
-    pub async fn finish_upload(
+    pub(crate) async fn finish_upload(
         &self,
         grant: &Grant<Push>,
         id: Uuid,
@@ -299,7 +299,7 @@ impl Registry {
     }
 
     /// Cancels an upload.
-    pub async fn cancel_upload(&self, grant: &Grant<Push>, id: Uuid) -> Result<(), Error> {
+    pub(crate) async fn cancel_upload(&self, grant: &Grant<Push>, id: Uuid) -> Result<(), Error> {
         self.check_write(grant)?;
         let name = grant.repository();
         match self.change(wire::CancelSession { session_id: id_bytes(id), repository: name.to_string() }).await? {

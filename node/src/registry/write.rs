@@ -9,7 +9,7 @@ use flotilla_proto::{metadata::changes::Change, oci::RepositoryName};
 use std::fmt::Debug;
 
 /// The names that belong to other registries.
-pub trait Upstreams: Debug + Send + Sync {
+pub(crate) trait Upstreams: Debug + Send + Sync {
     /// Repository that caches the image `name`; `None` if the name belongs to no upstream.
     fn cached_as(&self, name: &RepositoryName) -> Option<RepositoryName>;
 
@@ -22,7 +22,7 @@ pub trait Upstreams: Debug + Send + Sync {
 impl Registry {
     /// Fails if the configuration forbids the changes for which `grant` was given. Operators and the cache are exempt. Every
     /// operation checks this; call it earlier to refuse a request before its body is read.
-    pub fn check_write<K: Kind>(&self, grant: &Grant<K>) -> Result<(), Error> {
+    pub(crate) fn check_write<K: Kind>(&self, grant: &Grant<K>) -> Result<(), Error> {
         if K::RIGHT == Right::Pull || !grant.is_for_client() {
             return Ok(());
         }
@@ -37,7 +37,7 @@ impl Registry {
     }
 
     /// Fails if the repository belongs to an upstream. Callers without a permission may learn that.
-    pub fn check_local(&self, name: &RepositoryName) -> Result<(), Error> {
+    pub(crate) fn check_local(&self, name: &RepositoryName) -> Result<(), Error> {
         let cached = self.0.settings.upstreams.as_ref().and_then(|upstreams| upstreams.cached_as(name));
         cached.map_or(Ok(()), |repository| Err(Error::Cached(repository)))
     }

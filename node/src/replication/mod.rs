@@ -42,7 +42,7 @@ mod untagged;
 pub(crate) use cache::CacheUse;
 pub(crate) use promotion::Promotion;
 pub(crate) use report::differences;
-pub use report::{Metrics, describe, steer};
+pub(crate) use report::{Metrics, describe, steer};
 pub(crate) use review::PairingReview;
 
 use crate::{
@@ -70,7 +70,7 @@ type Leads = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// The rules of this node's configuration. Cheap to clone.
 #[derive(Clone)]
-pub struct Replication {
+pub(crate) struct Replication {
     links: Arc<[Arc<Link>]>,
     sites: Sites,
     metadata: Arc<dyn MetadataStore>,
@@ -85,7 +85,7 @@ struct Sweeper {
 
 impl Replication {
     /// Reads the password files, and sends no request yet.
-    pub fn open(config: &Config, registry: &Registry, leads: Leads) -> anyhow::Result<Self> {
+    pub(crate) fn open(config: &Config, registry: &Registry, leads: Leads) -> anyhow::Result<Self> {
         let host = config.http.host.as_ref();
         let own_url = host.map(|host| format!("{}://{}{}", host.scheme, host.authority, host.path)).unwrap_or_default();
         let sites = Sites::new(registry.clone());
@@ -99,7 +99,7 @@ impl Replication {
     }
 
     /// Starts the workers.
-    pub fn run(&self, supervisor: &Supervisor) {
+    pub(crate) fn run(&self, supervisor: &Supervisor) {
         let this = self.clone();
         supervisor.problems().register(kinds::REPLICATION, move || this.problems());
         for link in self.links.iter().cloned() {
@@ -107,11 +107,6 @@ impl Replication {
                 .run(runner::Runner { link, metadata: self.metadata.clone(), leads: self.leads.clone() }, runner::TICK);
         }
         supervisor.run(Sweeper { replication: self.clone(), unknown: HashMap::new() }, Duration::from_secs(10));
-    }
-
-    /// The first of the current problems.
-    pub fn problem(&self) -> Option<String> {
-        self.problems().into_iter().next()
     }
 
     /// On the leader, one problem for each rule that fails.

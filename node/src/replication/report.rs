@@ -23,7 +23,7 @@ use prometheus_client::{
 use std::{fmt, sync::Arc};
 
 /// The gauges of all rules.
-pub struct Metrics(pub Arc<dyn MetadataStore>);
+pub(crate) struct Metrics(pub Arc<dyn MetadataStore>);
 
 /// Time without a recorded check of another Flotilla after which a rule is not up to date.
 const PROOF_LIFE_MS: u64 = 300_000;
@@ -48,7 +48,7 @@ pub(crate) fn differences(view: &View, rule: &str) -> Result<Vec<Item>, metadata
 }
 
 /// The state of all rules.
-pub fn describe(view: &View) -> Result<Vec<Rule>, metadata::Error> {
+pub(crate) fn describe(view: &View) -> Result<Vec<Rule>, metadata::Error> {
     let (mono, last) = (view.mono()?, view.event_state()?.unwrap_or_default().last);
     let describe = |(name, record): (String, _)| {
         let pairing = view.pairing(&name)?.unwrap_or_default();
@@ -107,7 +107,7 @@ fn rule(rule: String, record: wire::Replication, pairing: &wire::Pairing, mono: 
 }
 
 /// Gives an order. Pass a barrier first.
-pub async fn steer(
+pub(crate) async fn steer(
     metadata: &dyn MetadataStore,
     SteerReplication { rule, order }: SteerReplication,
 ) -> anyhow::Result<Replication> {

@@ -43,12 +43,12 @@
 //! `Stores::wait_until` for the roles; and the reports of the monitors. A task of the leader runs in a `select!` beside the wait
 //! for the end of its term, so it must be safe to cancel at every `await`, as it is at a crash.
 
-pub mod archive;
+pub(crate) mod archive;
 pub(crate) mod integrity;
 pub(crate) mod marker;
 pub(crate) mod monitor;
 pub(crate) mod outage;
-pub mod ownership;
+pub(crate) mod ownership;
 pub(crate) mod repair;
 pub(crate) mod roles;
 pub(crate) mod secondary;

@@ -11,7 +11,7 @@ use std::{
 use tracing::error;
 
 /// Appends whole lines to a file, and creates a new one if it was renamed or removed. Lines that cannot be written are counted.
-pub struct AppendFile {
+pub(crate) struct AppendFile {
     path: PathBuf,
     file: File,
     lost: Counter,
@@ -25,7 +25,7 @@ impl AppendFile {
     ///
     /// # Errors
     /// If it cannot be written to.
-    pub fn open(path: &Path, lost: Counter) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, lost: Counter) -> io::Result<Self> {
         let file = open(path)?;
         // A process that was killed may have written a part of its last line.
         let torn = ends_incomplete(path).unwrap_or(false);
@@ -33,7 +33,7 @@ impl AppendFile {
     }
 
     /// Writes whole lines. Returns the length of the lines that were written completely; the others are lost.
-    pub fn write_lines(&mut self, lines: &[u8]) -> usize {
+    pub(crate) fn write_lines(&mut self, lines: &[u8]) -> usize {
         let Err((written, error)) = self.try_write(lines) else { return lines.len() };
         let lost = lines[written..].iter().filter(|byte| **byte == b'\n').count() as u64;
         self.lost.inc_by(lost);

@@ -5,7 +5,7 @@ use std::fmt;
 
 /// Format of the metrics page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub(crate) enum Format {
     /// Text format of Prometheus, which every scraper and dashboard supports.
     Plain,
     /// OpenMetrics 1.0, for scrapers that ask for it.
@@ -14,7 +14,7 @@ pub enum Format {
 
 impl Format {
     /// Format for a scraper that sends this `Accept` header.
-    pub fn for_accept(accept: Option<&str>) -> Self {
+    pub(crate) fn for_accept(accept: Option<&str>) -> Self {
         match accept {
             Some(accept) if accept.contains("application/openmetrics-text") => Self::OpenMetrics,
             Some(_) | None => Self::Plain,
@@ -22,7 +22,7 @@ impl Format {
     }
 
     /// Media type of the format.
-    pub const fn content_type(self) -> &'static str {
+    pub(crate) const fn content_type(self) -> &'static str {
         match self {
             Self::Plain => "text/plain; version=0.0.4; charset=utf-8",
             Self::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
@@ -30,16 +30,8 @@ impl Format {
     }
 }
 
-/// All metrics as text.
-///
-/// # Errors
-/// If a metric cannot be written.
-pub fn page(registry: &Registry, format: Format) -> Result<String, fmt::Error> {
-    page_of(&[registry], format)
-}
-
-/// Like [`page`], for registries that have no name in common.
-pub(crate) fn page_of(registries: &[&Registry], format: Format) -> Result<String, fmt::Error> {
+/// All metrics as text. The registries must have no name in common.
+pub(crate) fn page(registries: &[&Registry], format: Format) -> Result<String, fmt::Error> {
     let mut text = String::with_capacity(32 << 10);
     for registry in registries {
         text::encode_registry(&mut text, registry)?;
@@ -93,10 +85,10 @@ mod tests {
         registry.register("a", "Some events", counter.clone());
         registry.register_with_unit("b", "Some bytes", Unit::Bytes, gauge.clone());
         counter.inc();
-        let open = page(&registry, Format::OpenMetrics).unwrap();
+        let open = page(&[&registry], Format::OpenMetrics).unwrap();
         assert!(open.contains("# TYPE a counter\na_total 1\n") && open.ends_with("# EOF\n"), "{open}");
         let expected = "# HELP a_total Some events.\n# TYPE a_total counter\na_total 1\n\
                         # HELP b_bytes Some bytes.\n# TYPE b_bytes gauge\nb_bytes 0\n";
-        assert_eq!(page(&registry, Format::Plain).unwrap(), expected);
+        assert_eq!(page(&[&registry], Format::Plain).unwrap(), expected);
     }
 }

@@ -12,7 +12,7 @@ use std::fmt;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Registry with the metrics of the process. Other modules register theirs when they start; after that it is only read.
-pub fn registry() -> Registry {
+pub(crate) fn registry() -> Registry {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Process));
     registry

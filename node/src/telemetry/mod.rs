@@ -4,19 +4,19 @@
 mod append;
 mod collector;
 mod export;
-pub mod exposition;
+pub(crate) mod exposition;
 mod fields;
-pub mod metrics;
+pub(crate) mod metrics;
 mod repeats;
-pub mod spans;
+pub(crate) mod spans;
 mod tally;
 mod throttle;
 mod writer;
 
-pub use append::AppendFile;
-pub use tally::{Counts, Tally};
-pub use throttle::Throttle;
-pub use writer::LogWriter;
+pub(crate) use append::AppendFile;
+pub(crate) use tally::{Counts, Tally};
+pub(crate) use throttle::Throttle;
+pub(crate) use writer::LogWriter;
 
 use crate::config::{Formatter, Level, Log};
 use anyhow::Context as _;
@@ -36,12 +36,12 @@ const QUIET: &str = "openraft=warn,raft_log=warn,h2=warn,hyper=warn,hyper_util=w
                      opentelemetry_sdk=warn,opentelemetry-otlp=warn,object_store=warn,\
                      chunked_wal=warn,openraft::core::heartbeat=error";
 /// Target of the lines about who may do what, which are logged at every level.
-pub const DOORS: &str = "permissions";
+pub(crate) const DOORS: &str = "permissions";
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// Flushes logs and spans when dropped; keep it until the process ends. Drop it outside of asynchronous code: it blocks
 /// for at most a few seconds.
-pub struct Telemetry {
+pub(crate) struct Telemetry {
     writer: LogWriter,
     traces: Option<SdkTracerProvider>,
 }
@@ -62,7 +62,7 @@ impl Drop for Telemetry {
 ///
 /// # Errors
 /// If a subscriber is already installed, or the exporter's variables are invalid.
-pub fn init(log: &Log, node: &str) -> anyhow::Result<Telemetry> {
+pub(crate) fn init(log: &Log, node: &str) -> anyhow::Result<Telemetry> {
     let writer = LogWriter::start(std::io::stderr()).context("cannot start the log thread")?;
     let quiet = if matches!(log.level, Level::Error | Level::Trace) { String::new() } else { format!(",{QUIET}") };
     let logged: Targets = format!("{}{quiet},{DOORS}=info", log.level.name()).parse().context("log.level")?;

@@ -9,7 +9,7 @@ use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
 /// Target of all exported spans.
-pub const TARGET: &str = "spans";
+pub(crate) const TARGET: &str = "spans";
 const PARENT: &str = "traceparent";
 
 /// A span below the current one, with the arguments of `tracing::info_span`. Outside of a recorded trace, there is none.
@@ -24,12 +24,12 @@ macro_rules! step {
 pub(crate) use step;
 
 /// True within a trace that is exported.
-pub fn is_recording() -> bool {
+pub(crate) fn is_recording() -> bool {
     Context::map_current(|context| context.span().span_context().is_sampled())
 }
 
 /// Puts a new span into the trace that the headers of a client name, if they name a valid one.
-pub fn follow_client(span: &Span, headers: &HeaderMap) {
+pub(crate) fn follow_client(span: &Span, headers: &HeaderMap) {
     if !span.is_disabled() {
         let header = |name| Some((name, headers.get(name)?.to_str().ok()?));
         follow(span, [PARENT, "tracestate"].into_iter().filter_map(header));
@@ -37,7 +37,7 @@ pub fn follow_client(span: &Span, headers: &HeaderMap) {
 }
 
 /// Puts a new span below the one that `traceparent` names.
-pub fn follow_node(span: &Span, traceparent: &str) {
+pub(crate) fn follow_node(span: &Span, traceparent: &str) {
     follow(span, [(PARENT, traceparent)]);
 }
 
@@ -48,7 +48,7 @@ fn follow<'a>(span: &Span, headers: impl IntoIterator<Item = (&'a str, &'a str)>
 }
 
 /// The current span as the header `traceparent`; `None` outside of a recorded trace.
-pub fn traceparent() -> Option<String> {
+pub(crate) fn traceparent() -> Option<String> {
     let mut headers = is_recording().then(HashMap::new)?;
     TraceContextPropagator::new().inject(&mut headers);
     headers.remove(PARENT)

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Histogram with fixed bounds. An observation costs two atomic additions.
 #[derive(Debug)]
-pub struct Tally {
+pub(crate) struct Tally {
     bounds: &'static [f64],
     /// Factor between observed values and `sum`, which is an integer.
     unit: f64,
@@ -16,12 +16,12 @@ pub struct Tally {
 
 impl Tally {
     /// Creates a histogram of times in seconds; `bounds` are in ascending order.
-    pub fn of_seconds(bounds: &'static [f64]) -> Self {
+    pub(crate) fn of_seconds(bounds: &'static [f64]) -> Self {
         Self::new(bounds, 1e9)
     }
 
     /// Creates a histogram of sizes in bytes; `bounds` are in ascending order.
-    pub fn of_bytes(bounds: &'static [f64]) -> Self {
+    pub(crate) fn of_bytes(bounds: &'static [f64]) -> Self {
         Self::new(bounds, 1.0)
     }
 
@@ -31,7 +31,7 @@ impl Tally {
     }
 
     /// Adds one observation.
-    pub fn observe(&self, value: f64) {
+    pub(crate) fn observe(&self, value: f64) {
         let bucket = self.bounds.partition_point(|bound| *bound < value);
         self.counts[bucket].fetch_add(1, Relaxed);
         // The cast saturates at the limits of the integer.
@@ -39,7 +39,7 @@ impl Tally {
     }
 
     /// Current counts.
-    pub fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> Counts {
         let bounds = self.bounds.iter().copied().chain([f64::INFINITY]);
         let buckets = bounds.zip(self.counts.iter().map(|count| count.load(Relaxed))).collect();
         Counts { buckets, sum: self.sum.load(Relaxed) as f64 / self.unit }
@@ -48,7 +48,7 @@ impl Tally {
 
 /// The counts of a histogram at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Counts {
+pub(crate) struct Counts {
     /// Upper bound of each bucket, infinite for the last one, with the number of observations in this bucket alone.
     pub buckets: Vec<(f64, u64)>,
     /// Sum of all observed values.
@@ -57,12 +57,12 @@ pub struct Counts {
 
 impl Counts {
     /// Number of observations.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.buckets.iter().map(|(_, count)| count).sum()
     }
 
     /// Adds the counts of another histogram with the same bounds.
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         if self.buckets.is_empty() {
             self.buckets.clone_from(&other.buckets);
         } else {
@@ -75,7 +75,7 @@ impl Counts {
 
     /// The same observations in fewer buckets, with the bounds `kept`. They must be bounds of this histogram.
     #[must_use]
-    pub fn within(&self, kept: &[f64]) -> Self {
+    pub(crate) fn within(&self, kept: &[f64]) -> Self {
         let mut buckets: Vec<(f64, u64)> =
             kept.iter().copied().chain([f64::INFINITY]).map(|bound| (bound, 0)).collect();
         for (bound, count) in &self.buckets {
@@ -86,7 +86,7 @@ impl Counts {
     }
 
     /// Writes the samples.
-    pub fn encode(&self, encoder: &mut MetricEncoder<'_>) -> std::fmt::Result {
+    pub(crate) fn encode(&self, encoder: &mut MetricEncoder<'_>) -> std::fmt::Result {
         encoder.encode_histogram::<NoLabelSet>(self.sum, self.count(), &self.buckets, None)
     }
 }

@@ -9,11 +9,11 @@ const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Lets a message pass at most once a minute.
 #[derive(Debug, Default)]
-pub struct Throttle(Mutex<Option<Instant>>);
+pub(crate) struct Throttle(Mutex<Option<Instant>>);
 
 impl Throttle {
     /// True if the caller may log its message now.
-    pub fn allows(&self) -> bool {
+    pub(crate) fn allows(&self) -> bool {
         let mut last = self.0.lock();
         let is_due = last.is_none_or(|last| last.elapsed() >= INTERVAL);
         if is_due {
@@ -23,7 +23,7 @@ impl Throttle {
     }
 
     /// Logs a warning, if that is allowed now.
-    pub fn warn(&self, text: impl FnOnce() -> String) {
+    pub(crate) fn warn(&self, text: impl FnOnce() -> String) {
         if self.allows() {
             tracing::warn!("{}", text());
         }

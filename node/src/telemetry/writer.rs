@@ -26,7 +26,7 @@ enum Message {
 
 /// Sender of the queue. Cheap to clone.
 #[derive(Clone)]
-pub struct LogWriter {
+pub(crate) struct LogWriter {
     queue: SyncSender<Message>,
     counts: Arc<Counts>,
 }
@@ -42,7 +42,7 @@ impl LogWriter {
     ///
     /// # Errors
     /// If the thread cannot be started.
-    pub fn start(out: impl Write + Send + 'static) -> io::Result<Self> {
+    pub(crate) fn start(out: impl Write + Send + 'static) -> io::Result<Self> {
         let gap = |lines: u64| format!("{{\"level\":\"WARN\",\"message\":\"dropped {lines} log lines\"}}\n");
         Self::with_gaps("log", out, gap)
     }
@@ -52,7 +52,7 @@ impl LogWriter {
     ///
     /// # Errors
     /// If the thread cannot be started.
-    pub fn with_gaps(name: &str, out: impl Write + Send + 'static, gap: fn(u64) -> String) -> io::Result<Self> {
+    pub(crate) fn with_gaps(name: &str, out: impl Write + Send + 'static, gap: fn(u64) -> String) -> io::Result<Self> {
         let (queue, lines) = sync_channel(LINES_MAX);
         let counts = Arc::<Counts>::default();
         let shared = counts.clone();
@@ -61,7 +61,7 @@ impl LogWriter {
     }
 
     /// Waits until all queued lines are written; `false` if `limit` passed first.
-    pub fn flush(&self, limit: Duration) -> bool {
+    pub(crate) fn flush(&self, limit: Duration) -> bool {
         let deadline = Instant::now() + limit;
         let (done, wait) = sync_channel(1);
         while self.queue.try_send(Message::Flush(done.clone())).is_err() {
@@ -76,7 +76,7 @@ impl LogWriter {
     }
 
     /// Queues a whole line. Waits for room in the queue for at most `limit`; `false` if the line was dropped.
-    pub async fn write_within(&self, line: &[u8], limit: Duration) -> bool {
+    pub(crate) async fn write_within(&self, line: &[u8], limit: Duration) -> bool {
         let deadline = tokio::time::Instant::now() + limit;
         while !self.offer(line.to_vec()) {
             if tokio::time::Instant::now() >= deadline {
@@ -89,7 +89,7 @@ impl LogWriter {
     }
 
     /// Queues a whole line, or drops it if the queue is full.
-    pub fn push(&self, line: Vec<u8>) {
+    pub(crate) fn push(&self, line: Vec<u8>) {
         if !self.offer(line) {
             self.counts.dropped.fetch_add(1, Relaxed);
         }

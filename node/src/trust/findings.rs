@@ -11,7 +11,7 @@ use flotilla_proto::{
 use std::{cmp::Reverse, collections::HashMap};
 
 /// Number of findings of an image that rules judge one by one. The others count by their severity.
-pub const LISTED_MAX: usize = 100;
+pub(crate) const LISTED_MAX: usize = 100;
 /// Number of findings that do not count, and are named in a verdict.
 const NOTES_MAX: usize = 3;
 
@@ -26,7 +26,7 @@ fn weight(finding: &wire::Finding) -> u64 {
 }
 
 /// A listed finding as people see it.
-pub fn describe(finding: &wire::Finding) -> Finding {
+pub(crate) fn describe(finding: &wire::Finding) -> Finding {
     Finding {
         id: finding.id.clone(),
         package: finding.package.clone(),
@@ -38,13 +38,17 @@ pub fn describe(finding: &wire::Finding) -> Finding {
 }
 
 /// Numbers of findings by severity.
-pub fn counts(findings: &wire::Findings) -> Vec<u64> {
+pub(crate) fn counts(findings: &wire::Findings) -> Vec<u64> {
     let of = |severity| findings.worst.iter().filter(|finding| class(finding).0 == severity).map(weight).sum();
     (0..Severity::ALL.len()).map(of).collect()
 }
 
 /// The summary of a result. `before` is that of the last scan, whose times it keeps: the same result gives the same summary.
-pub fn summarize(mut found: Vec<Finding>, before: Option<&wire::Findings>, now: &wire::Cluster) -> wire::Findings {
+pub(crate) fn summarize(
+    mut found: Vec<Finding>,
+    before: Option<&wire::Findings>,
+    now: &wire::Cluster,
+) -> wire::Findings {
     found.sort_unstable();
     found.dedup();
     found.sort_by_key(|finding| Reverse((finding.severity, finding.fixed.is_some())));
@@ -78,7 +82,7 @@ pub fn summarize(mut found: Vec<Finding>, before: Option<&wire::Findings>, now: 
 }
 
 /// The reason why findings pass a rule that has a severity, or as the error why they do not.
-pub fn judge(
+pub(crate) fn judge(
     rule: &wire::TrustRule,
     (exceptions, repository): (&[wire::TrustException], &str),
     findings: &wire::Findings,

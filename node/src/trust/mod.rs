@@ -2,13 +2,13 @@
 //! `report` prepares them for the store, and `signatures` and `keyless` verify what cosign writes.
 //! `registry::trust` reads what they need, and decides.
 
-pub mod findings;
+pub(crate) mod findings;
 mod in_force;
 pub(crate) mod keyless;
 pub(crate) mod report;
-pub mod signatures;
+pub(crate) mod signatures;
 
-pub use flotilla_proto::oci::content::is_runnable as is_image;
+pub(crate) use flotilla_proto::oci::content::is_runnable as is_image;
 pub(crate) use in_force::InForce;
 
 use crate::metadata::{Error, View};
@@ -19,7 +19,7 @@ use flotilla_proto::{pattern::matches, wire::metadata as wire};
 const SILENCE_MAX_MS: u64 = 15 * 60 * 1_000;
 
 /// True if one of the patterns means the repository.
-pub fn names(patterns: &[String], repository: &str) -> bool {
+pub(crate) fn names(patterns: &[String], repository: &str) -> bool {
     patterns.iter().any(|pattern| matches(pattern, repository))
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn names_a_source(rules: &wire::TrustRules) -> bool {
 }
 
 /// Time for which no scanner was heard, in milliseconds; `None` if no rule needs one.
-pub fn silence(view: &View, rules: &wire::TrustRules) -> Result<Option<u64>, Error> {
+pub(crate) fn silence(view: &View, rules: &wire::TrustRules) -> Result<Option<u64>, Error> {
     let cluster = view.cluster()?;
     let applied = || cluster.keeping.map_or(0, |keeping| keeping.applied_mono);
     let since = cluster.scanning.map_or_else(applied, |scanning| scanning.heard_mono);
@@ -38,7 +38,7 @@ pub fn silence(view: &View, rules: &wire::TrustRules) -> Result<Option<u64>, Err
 }
 
 /// The problem for the status of the cluster, while there is one.
-pub fn problem(view: &View, rules: &wire::TrustRules) -> Option<String> {
+pub(crate) fn problem(view: &View, rules: &wire::TrustRules) -> Option<String> {
     let silence = silence(view, rules).ok()?.filter(|ms| *ms > SILENCE_MAX_MS)?;
     Some(format!(
         "trust rules need a scanner, but none has been active for {}: run flotillactl scan",

@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use webpki::{RawPublicKeyEntity, ring};
 
 /// Start of the artifact type of a bundle, and of the media type of its layer.
-pub const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
+pub(crate) const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
 /// Media type of a layer of the tag.
 pub(super) const PAYLOAD: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
 /// The predicate type by which a signature differs from an attestation.
@@ -31,7 +31,7 @@ const ALGORITHMS: [&dyn SignatureVerificationAlgorithm; 4] =
 
 /// A blob that may hold the signature of an image.
 #[derive(Clone, Debug)]
-pub struct Claim {
+pub(crate) struct Claim {
     /// Its digest.
     pub blob: Digest,
     /// The signatures over its bytes; empty for a bundle, which has them inside.
@@ -50,7 +50,7 @@ fn verify(
 }
 
 /// Reads one public key in PEM, whatever became of its line breaks. `None` unless it is of a supported kind.
-pub fn read_key(pem: &str) -> Option<Vec<u8>> {
+pub(crate) fn read_key(pem: &str) -> Option<Vec<u8>> {
     let digits: String =
         pem.trim().trim_start_matches('\u{feff}').strip_prefix(BEGIN)?.strip_suffix(END)?.split_whitespace().collect();
     let key = STANDARD.decode(digits).ok()?;
@@ -63,12 +63,12 @@ pub fn read_key(pem: &str) -> Option<Vec<u8>> {
 }
 
 /// The key in PEM.
-pub fn write_key(key: &[u8]) -> String {
+pub(crate) fn write_key(key: &[u8]) -> String {
     format!("{BEGIN}\n{}\n{END}", STANDARD.encode(key))
 }
 
 /// The claims in the manifest of a signature, newest first.
-pub fn claims(manifest: &[u8]) -> Vec<Claim> {
+pub(crate) fn claims(manifest: &[u8]) -> Vec<Claim> {
     let manifest: Value = serde_json::from_slice(manifest).unwrap_or_default();
     let mut claims = Vec::<Claim>::new();
     for layer in manifest["layers"].as_array().into_iter().flatten().rev().take(LAYERS_MAX) {
@@ -95,7 +95,7 @@ fn decode(value: &Value) -> Option<Vec<u8>> {
 
 impl Claim {
     /// True if one of the keys has signed the image `subject`. `bytes` are those of the blob.
-    pub fn holds(self, bytes: &[u8], subject: &Digest, keys: &[Vec<u8>]) -> bool {
+    pub(crate) fn holds(self, bytes: &[u8], subject: &Digest, keys: &[Vec<u8>]) -> bool {
         let json: Value = serde_json::from_slice(bytes).unwrap_or_default();
         let signed = match self.signatures.is_empty() {
             true => enveloped(&json["dsseEnvelope"], subject),

@@ -3,12 +3,12 @@
 use flotilla_proto::{
     admin::findings::Ranking,
     browse::{Deletion, Holders, Image, Images, Repositories, Stamp, Trash},
-    trust::{Affected, FindingList},
+    trust::FindingList,
 };
 use serde::Serialize;
 
 /// An answer. Each must say where it has login names, because anonymous visitors do not see them.
-pub trait Answer: Serialize {
+pub(crate) trait Answer: Serialize {
     /// All its stamps.
     fn stamps(&mut self) -> Vec<&mut Stamp>;
 
@@ -46,12 +46,6 @@ impl Answer for Image {
 }
 
 impl Answer for Holders {
-    fn stamps(&mut self) -> Vec<&mut Stamp> {
-        Vec::new()
-    }
-}
-
-impl Answer for Affected {
     fn stamps(&mut self) -> Vec<&mut Stamp> {
         Vec::new()
     }

@@ -4,7 +4,7 @@ use sha2::{Digest as _, Sha256};
 use std::sync::LazyLock;
 
 /// A file that is part of the program.
-pub struct Asset {
+pub(crate) struct Asset {
     /// Name with the hash of the content.
     pub name: String,
     /// Value of `Content-Type`.
@@ -14,7 +14,7 @@ pub struct Asset {
 }
 
 /// The style sheet, the script and the icon.
-pub static ALL: LazyLock<[Asset; 3]> = LazyLock::new(|| {
+pub(crate) static ALL: LazyLock<[Asset; 3]> = LazyLock::new(|| {
     let files = [
         ("css", "text/css; charset=utf-8", include_str!("assets/page.css")),
         ("js", "text/javascript; charset=utf-8", include_str!("assets/page.js")),
@@ -28,7 +28,7 @@ pub static ALL: LazyLock<[Asset; 3]> = LazyLock::new(|| {
 });
 
 /// Description of `/api/v1`.
-pub static OPENAPI: LazyLock<serde_json::Value> = LazyLock::new(|| {
+pub(crate) static OPENAPI: LazyLock<serde_json::Value> = LazyLock::new(|| {
     let [mut document, operations]: [serde_json::Value; 2] =
         [include_str!("openapi.yaml"), include_str!("operations.yaml")]
             .map(|text| serde_yaml_ng::from_str(text).expect("tests read it, too"));
@@ -45,6 +45,6 @@ pub static OPENAPI: LazyLock<serde_json::Value> = LazyLock::new(|| {
 });
 
 /// The file with the ending of `name`. During an upgrade, a page of another version may ask for it under another hash.
-pub fn find(name: &str) -> Option<&'static Asset> {
+pub(crate) fn find(name: &str) -> Option<&'static Asset> {
     ALL.iter().find(|asset| asset.name.rsplit('.').next() == name.rsplit('.').next())
 }

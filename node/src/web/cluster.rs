@@ -23,7 +23,7 @@ const LAG_MAX: u64 = 2;
 
 /// Content of the page. `docs/openapi.yaml` describes the fields.
 #[derive(Serialize)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     seen_by: Option<u64>,
     problem: Option<String>,
     problems: Vec<Problem>,
@@ -74,7 +74,7 @@ impl Answer for Cluster {
 
 impl Cluster {
     /// Combines the answers that operators get.
-    pub fn new(status: Status, collection: Collection, replication: Vec<Rule>) -> Self {
+    pub(crate) fn new(status: Status, collection: Collection, replication: Vec<Rule>) -> Self {
         let nodes = status.members.into_iter().map(|member| {
             let silent = is_silent(&member);
             Node {
@@ -174,7 +174,7 @@ fn goes(queue: &str, delays: &Delays) -> Option<String> {
 }
 
 /// The whole page.
-pub fn page(frame: &Frame, cluster: &Cluster) -> Markup {
+pub(crate) fn page(frame: &Frame, cluster: &Cluster) -> Markup {
     let is_on = cluster.collection == "on";
     let content = html! {
         div.head {

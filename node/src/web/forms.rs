@@ -9,10 +9,10 @@ use flotilla_proto::browse::{Deletion, Doomed};
 use maud::{Markup, html};
 
 /// Path after `/ui/` that leads to the OpenID provider.
-pub const PROVIDER: &str = "-/provider";
+pub(crate) const PROVIDER: &str = "-/provider";
 
 /// The ways into the registry.
-pub struct Ways<'a> {
+pub(crate) struct Ways<'a> {
     /// True if there are users with passwords.
     pub has_passwords: bool,
     /// Title of the OpenID provider, if there is one.
@@ -22,7 +22,7 @@ pub struct Ways<'a> {
 }
 
 /// Asks for user and password, or offers the provider. `failure` is the reason why the last attempt failed.
-pub fn sign_in(frame: &Frame, ways: &Ways<'_>, failure: Option<&str>) -> Markup {
+pub(crate) fn sign_in(frame: &Frame, ways: &Ways<'_>, failure: Option<&str>) -> Markup {
     let content = html! {
         form.card.question method="post" action=(frame.sign_in()) {
             h1 { "Sign in" }
@@ -49,7 +49,7 @@ pub fn sign_in(frame: &Frame, ways: &Ways<'_>, failure: Option<&str>) -> Markup 
 }
 
 /// Asks what to delete. The answer `what` names the fields that count. They have digests, so a tag that moves meanwhile stays.
-pub fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> Markup {
+pub(crate) fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> Markup {
     fn name(image: &Doomed) -> &str {
         label(image.selected_tags.first().map(String::as_str), &image.digest)
     }
@@ -120,7 +120,7 @@ pub fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> Markup 
 }
 
 /// Says what went wrong, with a link to a page.
-pub fn failure(frame: &Frame, title: &str, reasons: &[String], back: &str) -> Markup {
+pub(crate) fn failure(frame: &Frame, title: &str, reasons: &[String], back: &str) -> Markup {
     let content = html! {
         div.card.question {
             h1 { (title) }

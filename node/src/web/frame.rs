@@ -12,7 +12,7 @@ use std::{sync::Arc, time::Duration};
 
 /// The reader of a page, and the address under which it is read.
 #[derive(Clone, Default)]
-pub struct Frame {
+pub(crate) struct Frame {
     /// Start of all paths, without a slash at its end.
     pub prefix: String,
     /// Host and port that clients use.
@@ -57,14 +57,14 @@ pub struct Frame {
 
 impl Frame {
     /// Path of a page.
-    pub fn path(&self, page: &str) -> String {
+    pub(crate) fn path(&self, page: &str) -> String {
         // The manual has the short path of a namespace named `docs`.
         let page = if page == manual::PATH { "-/repositories/docs" } else { page };
         format!("{}/ui/{page}", self.prefix)
     }
 
     /// Path of a page with a query. Empty values are left out.
-    pub fn query(&self, page: &str, values: &[(&str, &str)]) -> String {
+    pub(crate) fn query(&self, page: &str, values: &[(&str, &str)]) -> String {
         let mut path = self.path(page);
         for (number, (name, value)) in values.iter().filter(|(_, value)| !value.is_empty()).enumerate() {
             let value = utf8_percent_encode(value, NON_ALPHANUMERIC);
@@ -74,7 +74,7 @@ impl Frame {
     }
 
     /// Path of the page to sign in, which leads back to this one.
-    pub fn sign_in(&self) -> String {
+    pub(crate) fn sign_in(&self) -> String {
         self.query("-/sign-in", &[("next", &self.here)])
     }
 

@@ -14,7 +14,7 @@ use maud::{Markup, html};
 use std::collections::BTreeMap;
 
 /// The whole page.
-pub fn page(frame: &Frame, image: &Image) -> Markup {
+pub(crate) fn page(frame: &Frame, image: &Image) -> Markup {
     let (name, shown) = (&image.repository, image.content.as_ref());
     let (label, suffix) = (label(image.tag.as_deref(), &image.digest), suffix(image.tag.as_deref(), &image.digest));
     let (page, kind) = (format!("{name}{suffix}"), shown.map_or("image", |shown| &shown.kind));
@@ -110,7 +110,7 @@ fn documents(image: &Image) -> Vec<(&'static str, &str)> {
 }
 
 /// A manifest or a configuration as it is stored.
-pub fn document(frame: &Frame, repository: &str, digest: &str, document: &Document) -> Markup {
+pub(crate) fn document(frame: &Frame, repository: &str, digest: &str, document: &Document) -> Markup {
     let title = if document.is_manifest { "Manifest" } else { "Configuration" };
     let content = html! {
         div.head {

@@ -80,7 +80,7 @@ impl Pages<'_> {
 }
 
 /// Repositories of a folder, or all.
-pub fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &Repositories) -> Markup {
+pub(crate) fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &Repositories) -> Markup {
     let (shown, place, next) = (list.repositories.len(), list.place.as_ref(), list.next.as_deref());
     let page = if folder.is_empty() { frame.list_page() } else { folder };
     let pages = Pages { frame, page, selection, order: list.order, shown, place, next };
@@ -210,7 +210,7 @@ pub(super) fn repository(
 }
 
 /// Tags of a repository.
-pub fn tags(frame: &Frame, selection: &Selection, list: &Images) -> Markup {
+pub(crate) fn tags(frame: &Frame, selection: &Selection, list: &Images) -> Markup {
     let pages = pages_of(frame, &list.repository.name, selection, list);
     let filter = html! {
         form action=(frame.path(pages.page)) data-results="#rows" {
@@ -244,7 +244,7 @@ fn pages_of<'a>(frame: &'a Frame, page: &'a str, selection: &'a Selection, list:
 }
 
 /// Untagged manifests of a repository.
-pub fn untagged(frame: &Frame, selection: &Selection, list: &Images) -> Markup {
+pub(crate) fn untagged(frame: &Frame, selection: &Selection, list: &Images) -> Markup {
     let page = &format!("-/untagged/{}", list.repository.name);
     let note = html! { p.soft { "These images have no tag and are not referenced by another image." } };
     let columns = [("Digest", None), ("Size", Some("num wide")), ("Pushed", None), ("Last pull", Some("wide"))]
@@ -314,7 +314,7 @@ fn row(frame: &Frame, repository: &str, image: &Summary) -> Markup {
 }
 
 /// Deleted tags and manifests of a repository.
-pub fn trash(frame: &Frame, selection: &Selection, list: &Trash) -> Markup {
+pub(crate) fn trash(frame: &Frame, selection: &Selection, list: &Trash) -> Markup {
     let name = &list.repository.name;
     let (shown, place, next) = (list.items.len(), list.place.as_ref(), list.next.as_deref());
     let pages = Pages { frame, page: &format!("-/deleted/{name}"), selection, order: Order::Name, shown, place, next };
@@ -344,13 +344,13 @@ pub fn trash(frame: &Frame, selection: &Selection, list: &Trash) -> Markup {
 }
 
 /// Images that hold a digest.
-pub fn holders(frame: &Frame, digest: &str, list: &Holders) -> Markup {
+pub(crate) fn holders(frame: &Frame, digest: &str, list: &Holders) -> Markup {
     let nothing = "No image that you have access to has this digest or contains a layer with this digest.";
     frame.page(short(digest), &found(frame, "Images with this digest", digest, nothing, list))
 }
 
 /// Images that match the searched name and tag.
-pub fn tagged(frame: &Frame, list: &Holders) -> Markup {
+pub(crate) fn tagged(frame: &Frame, list: &Holders) -> Markup {
     let nothing = "No image that you have access to matches this name and tag prefix.";
     frame.page(&frame.search, &found(frame, "Images", &frame.search, nothing, list))
 }

@@ -11,10 +11,10 @@ use maud::{Markup, html};
 use std::time::Duration;
 
 /// Path of the list, after `/ui/`.
-pub const PATH: &str = "-/logins";
+pub(crate) const PATH: &str = "-/logins";
 
 /// The reader's logins and groups. `own` is the id of the login that this page is read with.
-pub fn page(frame: &Frame, list: &Logins, groups: &[String], own: Option<&str>) -> Markup {
+pub(crate) fn page(frame: &Frame, list: &Logins, groups: &[String], own: Option<&str>) -> Markup {
     let content = html! {
         div.head { div { h1 { "Your logins" } p.facts { "Each login has your permissions. Revoke any that you no longer need." } } }
         div.two {
@@ -66,7 +66,7 @@ fn row(frame: &Frame, login: &Login, is_own: bool) -> Markup {
 }
 
 /// Shows the secret of a new login, for the only time.
-pub fn secret(frame: &Frame, name: &str, secret: &str, life: Duration) -> Markup {
+pub(crate) fn secret(frame: &Frame, name: &str, secret: &str, life: Duration) -> Markup {
     // The secret alone says whose login it is. A client would take a colon in the name for its end.
     let user = name.split_once(':').map(|(_, user)| user).filter(|user| !user.contains(':') && !user.starts_with('-'));
     let user = shell_word(user.unwrap_or("user"));

@@ -10,7 +10,7 @@ use flotilla_proto::admin::access::{CreateRobot, Credentials, LIFE, OVERLAP, Rob
 use maud::{Markup, html};
 
 /// Path of the list, after `/ui/`.
-pub const PATH: &str = "-/robots";
+pub(crate) const PATH: &str = "-/robots";
 /// Number of managed patterns that the form names.
 const PATTERNS_MAX: usize = 10;
 /// The rights in the form. Only admins are offered more than the first few.
@@ -161,7 +161,7 @@ pub(super) fn row(frame: &Frame, robot: &Robot) -> Markup {
 }
 
 /// Asks how long the present secret is to work.
-pub fn rotation(frame: &Frame, name: &str) -> Markup {
+pub(crate) fn rotation(frame: &Frame, name: &str) -> Markup {
     let choices = html! {
         label.choice {
             input type="radio" name="overlap" value=(OVERLAP) checked;
@@ -178,7 +178,7 @@ pub fn rotation(frame: &Frame, name: &str) -> Markup {
 }
 
 /// Asks before a robot is deleted.
-pub fn deletion(frame: &Frame, name: &str) -> Markup {
+pub(crate) fn deletion(frame: &Frame, name: &str) -> Markup {
     let effect = html! {
         p { "Its secret and tokens are revoked immediately. This cannot be undone." }
         input type="hidden" name="sure" value="yes";

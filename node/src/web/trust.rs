@@ -1,14 +1,13 @@
 //! The state of an image as marks, and the parts of its page about rules and its scan.
 
 use super::{
-    Frame, findings, ranking,
-    words::{ago, count, vulnerabilities},
+    Frame, findings,
+    words::{ago, vulnerabilities},
 };
-use crate::browse::Filter;
 use flotilla_client::text::visible;
 use flotilla_proto::{
     admin::namespaces::of_document,
-    trust::{Admission, Affected, ImageState, Outcome, Ruling, ScanState, Severity, System, Trust},
+    trust::{Admission, ImageState, Outcome, Ruling, ScanState, Severity, System, Trust},
 };
 use maud::{Markup, html};
 
@@ -101,20 +100,4 @@ pub(super) fn scan(frame: &Frame, trust: &Trust, platform: &str, report: &str) -
             }
         }
     }
-}
-
-/// Images that have a finding.
-pub fn affected(frame: &Frame, id: &str, list: &Affected) -> Markup {
-    let filter = Filter { text: id.to_owned(), ..Filter::default() };
-    let content = html! {
-        div.head { h1 { "Images affected by " (visible(id)) } }
-        div.card {
-            (ranking::image_table(frame, &filter, &list.images))
-            p.bar.soft { "Not fully searched: " (count(list.unscanned + list.uncertain, "image")) "." }
-            @if let Some(next) = &list.next {
-                p.bar { a.btn rel="next" href=(frame.query(findings::PATH, &[("text", id), ("cursor", next)])) { "Next page" } }
-            }
-        }
-    };
-    frame.page("Vulnerabilities", &content)
 }

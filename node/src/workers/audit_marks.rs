@@ -13,12 +13,12 @@ use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// Time between two marks.
-pub const INTERVAL: Duration = Duration::from_secs(600);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(600);
 /// Longest wait for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(20);
 
 /// Worker for the marks of one audit log.
-pub struct AuditMarks {
+pub(crate) struct AuditMarks {
     metadata: Arc<dyn MetadataStore>,
     audit: Audit,
     node: String,
@@ -26,7 +26,7 @@ pub struct AuditMarks {
 
 impl AuditMarks {
     /// Creates the worker for the log of the node with this name.
-    pub fn new(metadata: Arc<dyn MetadataStore>, audit: Audit, node: String) -> Self {
+    pub(crate) fn new(metadata: Arc<dyn MetadataStore>, audit: Audit, node: String) -> Self {
         Self { metadata, audit, node }
     }
 
@@ -34,7 +34,7 @@ impl AuditMarks {
     ///
     /// # Errors
     /// If the state cannot be changed within `limit`.
-    pub async fn leave(&self, limit: Duration) -> anyhow::Result<u64> {
+    pub(crate) async fn leave(&self, limit: Duration) -> anyhow::Result<u64> {
         self.audit.flush().await;
         let Some(end) = self.audit.end() else { return Ok(0) };
         if !self.is_news(&end)? {

@@ -4,30 +4,30 @@
 //! time but no correctness, and any node can continue where another stopped. `upload_reaper` is the simplest example: it reads
 //! the due items, then proposes a change that is safe to repeat.
 
-pub mod audit_marks;
+pub(crate) mod audit_marks;
 pub(crate) mod blob_cache;
 pub(crate) mod blocks;
 pub(crate) mod credentials;
 pub(crate) mod merge;
 mod metrics;
 pub(crate) mod pace;
-pub mod people;
-pub mod pulls;
-pub mod retention;
-pub mod robot_uses;
-pub mod settings;
+pub(crate) mod people;
+pub(crate) mod pulls;
+pub(crate) mod retention;
+pub(crate) mod robot_uses;
+pub(crate) mod settings;
 mod supervisor;
-pub mod token_keys;
-pub mod upload_reaper;
+pub(crate) mod token_keys;
+pub(crate) mod upload_reaper;
 
-pub use supervisor::Supervisor;
+pub(crate) use supervisor::Supervisor;
 
 use async_trait::async_trait;
 use tokio_util::sync::CancellationToken;
 
 /// Nodes that run a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub(crate) enum Scope {
     /// Only the leader. Two leaders for a short time do no harm: apply checks every change again.
     Leader,
     /// Every node.
@@ -36,7 +36,7 @@ pub enum Scope {
 
 /// Result of one pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub(crate) struct Report {
     /// Number of changed items.
     pub done: u64,
     /// True if the pass reached its limit, so that the next one should follow at once.
@@ -45,7 +45,7 @@ pub struct Report {
 
 /// A background worker.
 #[async_trait]
-pub trait Worker: Send + 'static {
+pub(crate) trait Worker: Send + 'static {
     /// Name in logs and metrics: a noun.
     const NAME: &'static str;
     /// Nodes that run it.

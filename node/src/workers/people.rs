@@ -7,10 +7,10 @@ use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// Time between two checks if a round is due.
-pub const INTERVAL: Duration = Round::PAUSE;
+pub(crate) const INTERVAL: Duration = Round::PAUSE;
 
 /// Worker that reviews the accounts of `auth.ldap` and `auth.oidc`.
-pub struct People {
+pub(crate) struct People {
     /// Has the sources and the records.
     pub access: Arc<Access>,
     /// Returns true while this node leads the cluster.

@@ -7,17 +7,17 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Worker for the pulls from this node.
-pub struct LastPulls {
+pub(crate) struct LastPulls {
     registry: Registry,
     cached_ttl: Option<Duration>,
 }
 
 impl LastPulls {
     /// Time between two passes.
-    pub const INTERVAL: Duration = Duration::from_secs(2);
+    pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
 
     /// `proxy` is the section of the configuration, if there is one.
-    pub fn new(registry: Registry, proxy: Option<&config::Proxy>) -> Self {
+    pub(crate) fn new(registry: Registry, proxy: Option<&config::Proxy>) -> Self {
         Self { registry, cached_ttl: proxy.filter(|proxy| proxy.size.is_none()).and_then(|proxy| proxy.ttl) }
     }
 }

@@ -41,7 +41,7 @@ const PASS: Duration = Duration::from_secs(10);
 const AWAY: Duration = Duration::from_secs(30);
 
 /// The worker.
-pub struct Retention {
+pub(crate) struct Retention {
     registry: Registry,
     pace: Pace,
     round: Option<Round>,
@@ -132,10 +132,10 @@ fn changed(view: &View, registry: &Registry, seen: Option<Changes>) -> Result<Ve
 
 impl Retention {
     /// Time between two passes.
-    pub const INTERVAL: Duration = Duration::from_secs(2);
+    pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
 
     /// Creates the worker.
-    pub fn new(registry: Registry) -> Self {
+    pub(crate) fn new(registry: Registry) -> Self {
         Self { registry, pace: Pace::new(RATE), round: None }
     }
 

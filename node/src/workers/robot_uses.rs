@@ -8,10 +8,10 @@ use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// Time between two passes.
-pub const INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Worker for the robots that have used this node.
-pub struct RobotUses(pub Arc<Access>);
+pub(crate) struct RobotUses(pub Arc<Access>);
 
 #[async_trait]
 impl Worker for RobotUses {

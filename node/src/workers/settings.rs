@@ -11,14 +11,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 /// Time between two passes.
-pub const INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 /// Wait before the next check of a state that does not have the setting yet.
 const POLL: Duration = Duration::from_millis(20);
 /// Wait after a failed change.
 const POLL_FAILED: Duration = Duration::from_secs(1);
 
 /// A part of this node's configuration that the state has, too.
-pub trait Setting: Send + 'static {
+pub(crate) trait Setting: Send + 'static {
     /// Name of its worker.
     const NAME: &'static str;
     /// Its name in messages, in the plural.
@@ -38,19 +38,19 @@ pub trait Setting: Send + 'static {
 }
 
 /// Worker that keeps a setting in the state equal to that of the leader.
-pub struct Replicated<S> {
+pub(crate) struct Replicated<S> {
     metadata: Arc<dyn MetadataStore>,
     setting: S,
 }
 
 impl<S: Setting> Replicated<S> {
     /// Creates the worker.
-    pub fn new(metadata: Arc<dyn MetadataStore>, setting: S) -> Self {
+    pub(crate) fn new(metadata: Arc<dyn MetadataStore>, setting: S) -> Self {
         Self { metadata, setting }
     }
 
     /// Waits until the state suffices. Call it before the node serves. The leader writes its own setting.
-    pub async fn settle(
+    pub(crate) async fn settle(
         &mut self,
         leads: &(dyn Fn() -> bool + Send + Sync),
         stop: &CancellationToken,

@@ -19,7 +19,7 @@ const STEADY: Duration = Duration::from_secs(30);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// Runs workers: adds jitter to their intervals, backs off after errors, catches panics, checks leadership and records results.
-pub struct Supervisor {
+pub(crate) struct Supervisor {
     lifecycle: Lifecycle,
     is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     metrics: Metrics,
@@ -30,7 +30,11 @@ pub struct Supervisor {
 
 impl Supervisor {
     /// `is_leader` returns true while workers of [`Scope::Leader`] should run on this node.
-    pub fn new(lifecycle: Lifecycle, is_leader: Arc<dyn Fn() -> bool + Send + Sync>, registry: &mut Registry) -> Self {
+    pub(crate) fn new(
+        lifecycle: Lifecycle,
+        is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
+        registry: &mut Registry,
+    ) -> Self {
         let (stop, tasks) = (lifecycle.draining().child_token(), TaskTracker::new());
         Self { lifecycle, is_leader, metrics: Metrics::register(registry), problems: Problems::default(), stop, tasks }
     }
@@ -66,7 +70,7 @@ impl Supervisor {
     }
 
     /// Runs `worker` every `interval` until the soft stop begins.
-    pub fn run<W: Worker>(&self, worker: W, interval: Duration) {
+    pub(crate) fn run<W: Worker>(&self, worker: W, interval: Duration) {
         self.run_with_wake_up(worker, interval, Arc::default());
     }
 

@@ -10,23 +10,17 @@ use tracing::info;
 
 /// Time between two passes, and so the longest wait for the first key. A pass that changes nothing costs two reads of the local
 /// state.
-pub const INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Worker for the keys that sign tokens.
-pub struct TokenKeys {
+pub(crate) struct TokenKeys {
     issuer: Arc<Issuer>,
-    is_needed: Box<dyn Fn() -> bool + Send>,
 }
 
 impl TokenKeys {
     /// Creates the worker for the keys of `issuer`.
-    pub fn new(issuer: Arc<Issuer>) -> Self {
-        Self { issuer, is_needed: Box::new(|| true) }
-    }
-
-    /// Creates no key while nobody needs one.
-    pub fn only_while(self, is_needed: impl Fn() -> bool + Send + 'static) -> Self {
-        Self { is_needed: Box::new(is_needed), ..self }
+    pub(crate) fn new(issuer: Arc<Issuer>) -> Self {
+        Self { issuer }
     }
 }
 
@@ -35,9 +29,6 @@ impl Worker for TokenKeys {
     const NAME: &'static str = "token_keys";
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
-        if !(self.is_needed)() {
-            return Ok(Report::default());
-        }
         let Some(rotated) = stop.run_until_cancelled(self.issuer.rotate()).await else { return Ok(Report::default()) };
         let done = u64::from(rotated.context("cannot replace the key that signs tokens")?);
         if done > 0 {

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// Worker that ends expired upload sessions.
-pub struct UploadReaper {
+pub(crate) struct UploadReaper {
     metadata: Arc<dyn MetadataStore>,
 }
 
 impl UploadReaper {
     /// Creates the worker for the sessions in `metadata`.
-    pub fn new(metadata: Arc<dyn MetadataStore>) -> Self {
+    pub(crate) fn new(metadata: Arc<dyn MetadataStore>) -> Self {
         Self { metadata }
     }
 }

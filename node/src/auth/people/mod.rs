@@ -23,9 +23,9 @@ mod review;
 mod search;
 mod trial;
 
-pub use passwords::Freshness;
-pub use provider::{Callback, Provider, SignInError};
-pub use review::Round;
+pub(crate) use passwords::Freshness;
+pub(crate) use provider::{Callback, Provider, SignInError};
+pub(crate) use review::Round;
 
 use super::{
     NotVerified, Policy,
@@ -58,7 +58,7 @@ const TOO_MANY_GROUPS: &str = "this account is in more groups than the registry 
 
 /// A person whose password, sign-in or login was verified.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Person {
+pub(crate) struct Person {
     /// Begins with the name of the source and a colon, like the groups.
     pub(super) name: String,
     pub(super) groups: Vec<String>,
@@ -87,7 +87,7 @@ pub struct Person {
 
 /// The sources of people. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct People {
+pub(crate) struct People {
     passwords: Option<Arc<Passwords>>,
     provider: Option<Arc<Provider>>,
     reviews: Arc<Mutex<review::Results>>,
@@ -112,12 +112,12 @@ impl Person {
     }
 
     /// The name, which begins with that of the source.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
     /// The groups from the source.
-    pub fn groups(&self) -> &[String] {
+    pub(crate) fn groups(&self) -> &[String] {
         &self.groups
     }
 
@@ -146,7 +146,7 @@ impl Person {
 
 impl People {
     /// Reads the files of the sources, and asks no server yet.
-    pub fn open(config: &Config) -> anyhow::Result<Self> {
+    pub(crate) fn open(config: &Config) -> anyhow::Result<Self> {
         let directory = config.ldap.as_ref().map(Directory::open).transpose().context("auth.ldap")?;
         let provider = config.oidc.as_ref().map(Provider::open).transpose().context("auth.oidc")?;
         Ok(Self {
@@ -157,7 +157,7 @@ impl People {
     }
 
     /// An endless task that notices if a source fails.
-    pub fn watch(&self) -> BoxFuture<'static, ()> {
+    pub(crate) fn watch(&self) -> BoxFuture<'static, ()> {
         let this = self.clone();
         Box::pin(async move {
             let directory = OptionFuture::from(this.directory().map(Directory::watch));
@@ -166,14 +166,9 @@ impl People {
     }
 
     /// The name of each source, with the reason why it fails now.
-    pub fn failures(&self) -> impl Iterator<Item = (&str, Option<String>)> {
+    pub(crate) fn failures(&self) -> impl Iterator<Item = (&str, Option<String>)> {
         let directory = self.directory().map(|directory| (directory.settings.name.as_str(), directory.failure()));
         directory.into_iter().chain(self.provider().map(|provider| (provider.name(), provider.failure())))
-    }
-
-    /// The first of the current problems.
-    pub fn problem(&self) -> Option<String> {
-        self.problems().into_iter().next()
     }
 
     /// One problem for each source that fails.
@@ -186,17 +181,17 @@ impl People {
     }
 
     /// The OpenID provider, if there is one.
-    pub fn provider(&self) -> Option<&Provider> {
+    pub(crate) fn provider(&self) -> Option<&Provider> {
         self.provider.as_deref()
     }
 
     /// True if there is a directory.
-    pub fn has_passwords(&self) -> bool {
+    pub(crate) fn has_passwords(&self) -> bool {
         self.passwords.is_some()
     }
 
     /// True if there is no source.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.passwords.is_none() && self.provider.is_none()
     }
 

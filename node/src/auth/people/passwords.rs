@@ -47,7 +47,7 @@ const AWAY: NotVerified =
 
 /// Age that the directory's answer about a password may have.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Freshness {
+pub(crate) enum Freshness {
     /// The directory is asked now. This is for the start of a login.
     Now,
     /// An earlier answer may do.

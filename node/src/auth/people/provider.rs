@@ -52,7 +52,7 @@ const SIGN_IN_CLAIMS: [&str; 3] = ["acr", "amr", "idp"];
 pub(super) struct Unanswered;
 
 /// An OpenID provider.
-pub struct Provider {
+pub(crate) struct Provider {
     pub(super) settings: config::Oidc,
     pub(super) stamp: String,
     /// Refreshes go on without their callers, so that no new refresh token is lost.
@@ -63,7 +63,7 @@ pub struct Provider {
 }
 
 /// The parameters with which a browser returns from the provider.
-pub struct Callback {
+pub(crate) struct Callback {
     /// The secret of [`Provider::begin`], from the cookie.
     pub secret: String,
     /// `state`
@@ -78,7 +78,7 @@ pub struct Callback {
 
 /// Reasons why a sign-in fails.
 #[derive(Debug, thiserror::Error)]
-pub enum SignInError {
+pub(crate) enum SignInError {
     /// The answer does not prove who has signed in, or that person is not allowed.
     #[error("{0}")]
     Refused(String),
@@ -142,7 +142,7 @@ impl Provider {
     }
 
     /// Text after "Sign in with".
-    pub fn title(&self) -> &str {
+    pub(crate) fn title(&self) -> &str {
         &self.settings.title
     }
 
@@ -168,12 +168,12 @@ impl Provider {
     }
 
     /// The `state` of the sign-in with this secret.
-    pub fn state(secret: &str) -> String {
+    pub(crate) fn state(secret: &str) -> String {
         derive(secret, "state")
     }
 
     /// Begins a sign-in that returns to `callback`. Returns the URL for the browser, and the secret that it must keep.
-    pub async fn begin(&self, callback: &str) -> Result<(String, String), SignInError> {
+    pub(crate) async fn begin(&self, callback: &str) -> Result<(String, String), SignInError> {
         let url = endpoint(&*self.keys.issuer().await?, "authorization_endpoint")?;
         let secret = hex::encode(rand::random::<[u8; 32]>());
         let others = self.settings.scopes.iter().flat_map(|scope| scope.split_whitespace());
@@ -192,11 +192,6 @@ impl Provider {
             query = format!("{query}&{}", form(&[(name, value)]));
         }
         Ok((format!("{url}{}{query}", if url.contains('?') { '&' } else { '?' }), secret))
-    }
-
-    /// The person who has signed in. Nothing is stored.
-    pub async fn finish(&self, callback: &Callback) -> Result<Person, SignInError> {
-        self.identify(callback).await?.person
     }
 
     /// Fails unless the answer proves who has signed in.

@@ -55,7 +55,7 @@ const STALE: NotVerified = NotVerified::Ended("a new secret needs a recent sign-
 
 /// Progress of the reviews.
 #[derive(Default)]
-pub struct Round {
+pub(crate) struct Round {
     /// By the name of the source, and true for the lane of its failing accounts.
     lanes: BTreeMap<(String, bool), Lane>,
     /// True if this node has led at the last step. A new leader begins at once.
@@ -96,16 +96,11 @@ struct Walk {
 
 impl Round {
     /// Time between two calls of [`Self::step`].
-    pub const PAUSE: Duration = Duration::from_millis(250);
-
-    /// True while accounts are being reviewed.
-    pub fn is_running(&self) -> bool {
-        self.lanes.values().any(|lane| !lane.walk.is_empty())
-    }
+    pub(crate) const PAUSE: Duration = Duration::from_millis(250);
 
     /// Begins the reviews that are due, and returns the number of finished ones. A node that does not lead takes only the accounts
     /// that the leader has not confirmed, because it may lack the settings or the way to the source.
-    pub async fn step(&mut self, access: &Access, leads: bool) -> anyhow::Result<u64> {
+    pub(crate) async fn step(&mut self, access: &Access, leads: bool) -> anyhow::Result<u64> {
         let Some(records) = access.records() else { return Ok(0) };
         if leads && !self.led {
             self.lanes.clear();

@@ -71,7 +71,7 @@ impl People {
 
 impl Access {
     /// Tries all sources of this node. The first one that accepts the user decides, as for a login.
-    pub async fn test(&self, TestAccess { user, password }: TestAccess) -> Trial {
+    pub(crate) async fn test(&self, TestAccess { user, password }: TestAccess) -> Trial {
         let (people, password) = (self.people(), password.as_ref().map(|password| password.0.as_str()));
         let (source, bare) = user.split_once(':').filter(|(source, _)| people.has(source)).unwrap_or(("", &user));
         let mut tried = Vec::new();

@@ -72,7 +72,7 @@ impl Seen {
 
 impl Robots {
     /// The robots whose repositories the manager manages.
-    pub async fn list(&self, manager: &Manager) -> Result<access::Robots, Error> {
+    pub(crate) async fn list(&self, manager: &Manager) -> Result<access::Robots, Error> {
         let view = self.records.view().await?;
         let mono = view.mono()?;
         let Seen(seen) = Seen::read(&view, manager)?;
@@ -100,7 +100,7 @@ impl Robots {
     }
 
     /// Creates a robot. That of a user belongs to their team.
-    pub async fn create(&self, manager: &Manager, asked: CreateRobot) -> Result<Credentials, Error> {
+    pub(crate) async fn create(&self, manager: &Manager, asked: CreateRobot) -> Result<Credentials, Error> {
         let CreateRobot { name, allow, life } = asked;
         if !is_full_name(&name) {
             let form = "lower-case letters and digits, with `-`, `_` or `.` between them";
@@ -157,7 +157,7 @@ impl Robots {
     }
 
     /// Gives a robot a new secret. The present one works for a while; one from before that ends at once.
-    pub async fn rotate(&self, manager: &Manager, asked: RotateRobot) -> Result<Credentials, Error> {
+    pub(crate) async fn rotate(&self, manager: &Manager, asked: RotateRobot) -> Result<Credentials, Error> {
         let view = self.view_for_change(manager).await?;
         let seen = Seen::read(&view, manager)?;
         let name = seen.resolve_for_change(manager, &asked.name)?;
@@ -203,7 +203,7 @@ impl Robots {
     }
 
     /// Deletes a robot.
-    pub async fn delete(&self, manager: &Manager, name: &str) -> Result<(), Error> {
+    pub(crate) async fn delete(&self, manager: &Manager, name: &str) -> Result<(), Error> {
         let seen = Seen::read(&self.view_for_change(manager).await?, manager)?;
         let name = seen.resolve_for_change(manager, name)?;
         self.set(&name, seen.0[&name].secret.clone(), None, &manager.receiver().name).await

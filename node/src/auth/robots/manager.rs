@@ -21,7 +21,7 @@ use std::{collections::BTreeSet, sync::Arc};
 const USERS_MAX: usize = 100;
 
 /// A permission to see and change robots.
-pub struct Manager {
+pub(crate) struct Manager {
     /// `None` for an operator or an admin.
     pub(super) user: Option<User>,
     admin: Option<Caller>,
@@ -108,14 +108,14 @@ impl Manager {
     }
 
     /// The caller's permission; `None` if it manages no repository.
-    pub fn of(policy: &Policy, caller: &Caller) -> Option<Self> {
+    pub(crate) fn of(policy: &Policy, caller: &Caller) -> Option<Self> {
         let user =
             || User { policy: policy.clone(), caller: caller.clone(), managed: policy.patterns(caller, Right::Manage) };
         policy.manages(caller).then(|| Self { user: Some(user()), admin: None })
     }
 
     /// Patterns of the repositories that a user manages.
-    pub fn patterns(&self) -> Vec<String> {
+    pub(crate) fn patterns(&self) -> Vec<String> {
         self.user.iter().flat_map(|user| user.managed.iter().cloned()).collect()
     }
 

@@ -30,11 +30,7 @@ enum Note {
 
 impl Steward<'_> {
     /// Decides as for a request of the caller to `repository`.
-    pub async fn check(&self, asked: CheckAccess, repository: &RepositoryName) -> Result<Verdict, Error> {
-        self.check_for(Audience::Operator, asked, repository).await
-    }
-
-    pub(crate) async fn check_for(
+    pub(crate) async fn check(
         &self,
         audience: Audience,
         asked: CheckAccess,

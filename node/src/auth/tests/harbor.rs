@@ -209,7 +209,13 @@ async fn a_translation_gives_no_right_that_harbor_did_not() {
                     let question =
                         CheckAccess { user: who.to_owned(), action: action.to_owned(), ..Default::default() };
                     let repository = format!("{project}/a/b").parse().unwrap();
-                    let here = access.steward().unwrap().check(question, &repository).await.unwrap().allowed;
+                    let here = access
+                        .steward()
+                        .unwrap()
+                        .check(crate::auth::Audience::Operator, question, &repository)
+                        .await
+                        .unwrap()
+                        .allowed;
                     let there = harbor_permits(&harbor, who, number, action);
 
                     // Only a robot that may not pull loses rights.

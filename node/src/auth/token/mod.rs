@@ -3,11 +3,11 @@
 //! this cluster. `external` verifies the tokens of another server.
 
 pub(super) mod external;
-pub mod own;
+pub(crate) mod own;
 mod resource;
 
-pub use external::External;
-pub use resource::{Resource, granted};
+pub(crate) use external::External;
+pub(crate) use resource::{Resource, granted};
 
 use super::Right;
 use flotilla_proto::oci::RepositoryName;
@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Maximum length of a token in bytes.
-pub const TOKEN_BYTES_MAX: usize = 16 << 10;
+pub(crate) const TOKEN_BYTES_MAX: usize = 16 << 10;
 
 /// Claims of a verified token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claims {
+pub(crate) struct Claims {
     /// User that the token was issued to; `None` if it is for anyone.
     pub subject: Option<Arc<str>>,
     /// Permissions of the bearer.
@@ -31,7 +31,7 @@ pub struct Claims {
 /// The credentials for which a token was issued. The token ends with them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Proof {
+pub(crate) enum Proof {
     /// The secret of a robot.
     Robot {
         /// Identifies the secret.
@@ -71,12 +71,12 @@ pub enum Proof {
 
 impl Claims {
     /// True if the token permits `right` on `repository`.
-    pub fn allow(&self, right: Right, repository: &RepositoryName) -> bool {
+    pub(crate) fn allow(&self, right: Right, repository: &RepositoryName) -> bool {
         self.access.iter().any(|resource| resource.is_repository(repository) && resource.permits(right.as_str()))
     }
 
     /// True if the token permits listing the repositories (`registry:catalog:*`).
-    pub fn allow_catalog(&self) -> bool {
+    pub(crate) fn allow_catalog(&self) -> bool {
         self.access.iter().any(|resource| resource.is_catalog() && resource.permits("*"))
     }
 }
@@ -107,7 +107,7 @@ impl<'a> Parts<'a> {
 
 /// Errors of token verification. Clients are only told that the token is not valid; the reason is for the operator's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TokenError {
+pub(crate) enum TokenError {
     /// Not a JSON Web Token of the expected form, or too long.
     #[error("the token is not well-formed")]
     Malformed,

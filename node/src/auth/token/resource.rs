@@ -5,7 +5,7 @@ use std::fmt;
 
 /// An entry in the claim `access` of a token, or a `scope` that a client requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resource {
+pub(crate) struct Resource {
     /// `repository` or `registry`; other types are ignored.
     #[serde(rename = "type")]
     pub kind: String,
@@ -23,12 +23,12 @@ fn null_is_empty<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Strin
 
 impl Resource {
     /// Actions on a repository.
-    pub fn repository(name: &RepositoryName, actions: &[&str]) -> Self {
+    pub(crate) fn repository(name: &RepositoryName, actions: &[&str]) -> Self {
         Self::of("repository", name.as_str(), actions)
     }
 
     /// Access to the list of repositories.
-    pub fn catalog() -> Self {
+    pub(crate) fn catalog() -> Self {
         Self::of("registry", "catalog", &["*"])
     }
 
@@ -39,7 +39,7 @@ impl Resource {
 
     /// Parses `type:name:action,action`. A class in the type, as in `repository(plugin)`, is ignored. The name may contain a host
     /// with a port.
-    pub fn parse(scope: &str) -> Option<Self> {
+    pub(crate) fn parse(scope: &str) -> Option<Self> {
         let (kind, rest) = scope.split_once(':')?;
         let (name, actions) = rest.rsplit_once(':')?;
         let kind = kind.split('(').next().unwrap_or_default();
@@ -68,7 +68,7 @@ impl fmt::Display for Resource {
 
 /// The part of `asked` that the policy currently permits to `caller`, with each name once. Other types and invalid names are left
 /// out.
-pub fn granted(asked: &[Resource], policy: &Policy, caller: &Caller) -> Vec<Resource> {
+pub(crate) fn granted(asked: &[Resource], policy: &Policy, caller: &Caller) -> Vec<Resource> {
     let mut granted: Vec<Resource> = Vec::new();
     for resource in asked {
         let permitted: Vec<&str> = match resource.name.parse::<RepositoryName>() {

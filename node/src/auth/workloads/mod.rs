@@ -22,7 +22,7 @@ const GROUPS_BYTES_MAX: usize = 8 << 10;
 
 /// A workload that has logged in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Workload {
+pub(crate) struct Workload {
     /// Begins with the name of its source and a colon, like its groups.
     pub(super) name: String,
     pub(super) groups: Vec<String>,
@@ -34,7 +34,7 @@ pub struct Workload {
 
 /// All sources of workloads. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Workloads(Arc<[Source]>);
+pub(crate) struct Workloads(Arc<[Source]>);
 
 struct Source {
     settings: WorkloadSource,
@@ -60,7 +60,7 @@ pub(super) fn stamp(settings: &WorkloadSource) -> anyhow::Result<String> {
 
 impl Workloads {
     /// Reads the files of the sources, and asks no issuer yet.
-    pub fn open(sources: &[WorkloadSource]) -> anyhow::Result<Self> {
+    pub(crate) fn open(sources: &[WorkloadSource]) -> anyhow::Result<Self> {
         let open = |settings: &WorkloadSource| {
             let keys = Keys::open(settings, "auth.workloads").with_context(|| format!("source {}", settings.name))?;
             Ok(Source { settings: settings.clone(), stamp: stamp(settings)?, keys })
@@ -69,19 +69,14 @@ impl Workloads {
     }
 
     /// An endless task that keeps the keys of all issuers current.
-    pub fn watch(&self) -> BoxFuture<'static, ()> {
+    pub(crate) fn watch(&self) -> BoxFuture<'static, ()> {
         let this = self.clone();
         Box::pin(async move { drop(join_all(this.0.iter().map(|source| source.keys.follow())).await) })
     }
 
     /// The name of each source, with the reason why its keys cannot be read now.
-    pub fn failures(&self) -> impl Iterator<Item = (&str, Option<String>)> {
+    pub(crate) fn failures(&self) -> impl Iterator<Item = (&str, Option<String>)> {
         self.0.iter().map(|source| (source.settings.name.as_str(), source.keys.failure()))
-    }
-
-    /// The first of the current problems.
-    pub fn problem(&self) -> Option<String> {
-        self.problems().into_iter().next()
     }
 
     /// One problem for each source that fails.

@@ -1,32 +1,32 @@
 //! The sections of the file: their types, keys and parsers.
 
-pub mod access;
-pub mod audit;
-pub mod auth;
-pub mod backup;
-pub mod blob_cache;
-pub mod clouds;
-pub mod cluster;
+pub(crate) mod access;
+pub(crate) mod audit;
+pub(crate) mod auth;
+pub(crate) mod backup;
+pub(crate) mod blob_cache;
+pub(crate) mod clouds;
+pub(crate) mod cluster;
 mod elements;
-pub mod gc;
+pub(crate) mod gc;
 mod headers;
-pub mod health;
-pub mod http;
-pub mod ldap;
-pub mod limits;
-pub mod log;
-pub mod notifications;
-pub mod oidc;
-pub mod pages;
-pub mod people;
-pub mod proxy;
-pub mod replication;
-pub mod stateless;
-pub mod storage;
-pub mod tls;
-pub mod validation;
-pub mod web;
-pub mod workloads;
+pub(crate) mod health;
+pub(crate) mod http;
+pub(crate) mod ldap;
+pub(crate) mod limits;
+pub(crate) mod log;
+pub(crate) mod notifications;
+pub(crate) mod oidc;
+pub(crate) mod pages;
+pub(crate) mod people;
+pub(crate) mod proxy;
+pub(crate) mod replication;
+pub(crate) mod stateless;
+pub(crate) mod storage;
+pub(crate) mod tls;
+pub(crate) mod validation;
+pub(crate) mod web;
+pub(crate) mod workloads;
 
 use super::{
     Config, Driver, Log, Pages, Validation,

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 /// Address of the client, as reported by trusted proxies. Stored in the request's extensions; absent if a proxy on a Unix socket
 /// does not report it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Client(pub IpAddr);
+pub(crate) struct Client(pub IpAddr);
 
 /// Properties of a connection. Stored in the extensions of its requests.
 #[derive(Clone, Copy, Debug, Default)]

@@ -4,7 +4,7 @@ use std::{fmt, io, net::SocketAddr};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 /// A listening socket.
-pub enum Listener {
+pub(crate) enum Listener {
     /// A TCP port.
     Tcp(TcpListener),
     /// A Unix socket.

@@ -76,7 +76,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Settings of a listener.
 #[derive(Default)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// Counts connections.
     pub metrics: Option<Metrics>,
     /// Limits of connections and requests.
@@ -92,7 +92,7 @@ pub struct Settings {
 }
 
 /// Accepts connections until the soft stop, then returns at once. Open connections finish as tracked tasks.
-pub async fn serve<H, F>(listener: impl Into<Listener>, lifecycle: Lifecycle, settings: Settings, handler: H)
+pub(crate) async fn serve<H, F>(listener: impl Into<Listener>, lifecycle: Lifecycle, settings: Settings, handler: H)
 where
     H: Fn(Request<Incoming>) -> F + Clone + Send + Sync + Unpin + 'static,
     F: Future<Output = Response<Body>> + Send + 'static,

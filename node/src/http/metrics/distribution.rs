@@ -122,7 +122,7 @@ mod tests {
         metrics.answered(&request(&options, "something new", 999, 1, 0, 0));
         let _running = metrics.begin("uploads");
 
-        let text = page(&registry, Format::Plain).unwrap();
+        let text = page(&[&registry], Format::Plain).unwrap();
         for line in [
             "flotilla_http_requests_total{method=\"get\",endpoint=\"manifest\",code=\"404\"} 1",
             "flotilla_http_request_duration_seconds_count{method=\"get\",endpoint=\"manifest\"} 2",

@@ -9,11 +9,11 @@ const EXTENSIONS: &str = concat!(
 );
 
 /// end-1: confirms that this is a registry.
-pub fn get() -> Response<Body> {
+pub(crate) fn get() -> Response<Body> {
     headers::json("{}")
 }
 
 /// Lists the extensions of this registry. The list is the same for every repository, even if the repository does not exist.
-pub fn discover() -> Response<Body> {
+pub(crate) fn discover() -> Response<Body> {
     headers::json(EXTENSIONS)
 }

@@ -24,7 +24,7 @@ use std::{future::ready, net::IpAddr, ops::Range};
 const REFERENCED: &str = "299 - \"manifests of the repository still reference the blob: it is removed after them\"";
 
 /// end-2: returns a blob, a part of it, or a redirect to it.
-pub async fn get(
+pub(crate) async fn get(
     request: &Context<'_>,
     name: &RepositoryName,
     digest: Digest,
@@ -281,7 +281,11 @@ async fn several(source: Source, size: u64, parts: Vec<Range<u64>>) -> Result<Re
 }
 
 /// end-10: removes a blob from a repository, at once or after the manifests that reference it.
-pub async fn delete(request: &Context<'_>, name: &RepositoryName, digest: Digest) -> Result<Response<Body>, Error> {
+pub(crate) async fn delete(
+    request: &Context<'_>,
+    name: &RepositoryName,
+    digest: Digest,
+) -> Result<Response<Body>, Error> {
     let effect = request.front.registry().delete_blob(&request.grant(name)?, digest).await?;
     Ok(deleted(effect, REFERENCED))
 }

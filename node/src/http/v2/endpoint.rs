@@ -4,7 +4,7 @@ use uuid::Uuid;
 
 /// Endpoints of the OCI distribution specification.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Endpoint {
+pub(crate) enum Endpoint {
     /// `/v2/` (end-1)
     Base,
     /// `/v2/_catalog`
@@ -27,7 +27,7 @@ pub enum Endpoint {
 
 /// Error of a path that matches no endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PathError {
+pub(crate) enum PathError {
     /// The specification has no such endpoint.
     #[error("no such endpoint")]
     NotFound,
@@ -59,7 +59,7 @@ pub enum PathError {
 
 impl Endpoint {
     /// Parses a raw path that begins with `/v2`. Repository names contain slashes, so the path is matched from its end.
-    pub fn parse(path: &str) -> Result<Self, PathError> {
+    pub(crate) fn parse(path: &str) -> Result<Self, PathError> {
         let rest = path.strip_prefix("/v2").ok_or(PathError::NotFound)?;
         if rest.is_empty() || rest == "/" {
             return Ok(Self::Base);
@@ -103,7 +103,7 @@ impl Endpoint {
     }
 
     /// Label in metrics and logs.
-    pub const fn label(&self) -> &'static str {
+    pub(crate) const fn label(&self) -> &'static str {
         match self {
             Self::Base => "base",
             Self::Catalog => "catalog",
@@ -118,7 +118,7 @@ impl Endpoint {
     }
 
     /// Supported methods, as the value of the `Allow` header.
-    pub const fn methods(&self) -> &'static str {
+    pub(crate) const fn methods(&self) -> &'static str {
         match self {
             Self::Base | Self::Catalog | Self::Discover(_) | Self::Tags(_) | Self::Referrers(..) => "GET, HEAD",
             Self::Manifest(..) => "GET, HEAD, PUT, DELETE",
@@ -129,7 +129,7 @@ impl Endpoint {
     }
 
     /// Repository in the path, if there is one.
-    pub const fn repository(&self) -> Option<&RepositoryName> {
+    pub(crate) const fn repository(&self) -> Option<&RepositoryName> {
         match self {
             Self::Base | Self::Catalog | Self::Discover(None) => None,
             Self::Discover(Some(name)) | Self::Tags(name) | Self::Uploads(name) => Some(name),
@@ -139,7 +139,7 @@ impl Endpoint {
     }
 
     /// Like [`Endpoint::repository`], to replace it.
-    pub fn repository_mut(&mut self) -> Option<&mut RepositoryName> {
+    pub(crate) fn repository_mut(&mut self) -> Option<&mut RepositoryName> {
         match self {
             Self::Base | Self::Catalog | Self::Discover(None) => None,
             Self::Discover(Some(name)) | Self::Tags(name) | Self::Uploads(name) => Some(name),

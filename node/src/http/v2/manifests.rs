@@ -43,7 +43,7 @@ const HELD: &str =
     "299 - \"the tag has moved at the upstream; its new image is served when it has been known for proxy.minage\"";
 
 /// end-3: returns a manifest with the bytes and media type of its push. `Accept` is ignored.
-pub async fn get(
+pub(crate) async fn get(
     request: &Context<'_>,
     name: &RepositoryName,
     reference: &Reference,
@@ -187,7 +187,11 @@ fn headers_of(asked: &HeaderMap, manifest: &Manifest) -> Result<Response<Body>, 
 
 /// end-7: pushes a manifest; a push by digest can also set tags. `If-Match` and `If-None-Match` are compared with the current
 /// target of the reference; for a push by digest with one tag, with that of the tag.
-pub async fn put(request: &Context<'_>, name: &RepositoryName, reference: &Reference) -> Result<Response<Body>, Error> {
+pub(crate) async fn put(
+    request: &Context<'_>,
+    name: &RepositoryName,
+    reference: &Reference,
+) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
     let fields = &request.head.headers;
     let tags = tag_parameters(&Query::of(&request.head.uri), reference)?;
@@ -262,7 +266,7 @@ fn tag_parameters(query: &Query<'_>, reference: &Reference) -> Result<Vec<Tag>, 
 }
 
 /// end-9: deletes a tag, or a manifest with all its tags. A manifest that an index lists is removed after the index.
-pub async fn delete(
+pub(crate) async fn delete(
     request: &Context<'_>,
     name: &RepositoryName,
     reference: &Reference,

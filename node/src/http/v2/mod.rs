@@ -3,7 +3,7 @@
 mod base;
 pub(super) mod blobs;
 pub(super) mod blocks;
-pub mod endpoint;
+pub(crate) mod endpoint;
 mod manifests;
 mod referrers;
 mod tags;
@@ -32,7 +32,7 @@ use std::time::Duration;
 const STALE: &str = "110 - \"the upstream does not respond or refuses requests: the response may be outdated\"";
 
 /// Handles a request to an endpoint. `image` is set if its repository belongs to an upstream.
-pub async fn answer(
+pub(crate) async fn answer(
     front: &Front,
     head: &Parts,
     (endpoint, image): (&Endpoint, Option<&Image>),

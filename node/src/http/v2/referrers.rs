@@ -32,7 +32,11 @@ struct Descriptor<'a> {
 }
 
 /// end-12: lists the referrers of a manifest, which need not exist.
-pub async fn list(request: &Context<'_>, name: &RepositoryName, subject: Digest) -> Result<Response<Body>, Error> {
+pub(crate) async fn list(
+    request: &Context<'_>,
+    name: &RepositoryName,
+    subject: Digest,
+) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
     let query = Query::of(&request.head.uri);
     let limit = page_size(&query, PAGE_MAX, PAGE_MAX)?;

@@ -22,7 +22,7 @@ struct Catalog<'a> {
 }
 
 /// end-8: lists the tags of a repository.
-pub async fn list(request: &Context<'_>, name: &RepositoryName) -> Result<Response<Body>, Error> {
+pub(crate) async fn list(request: &Context<'_>, name: &RepositoryName) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
     let (limit, last) = page(request, TAGS_PAGE, request.front.registry().settings().tags_page)?;
     let shown = request.cached().map_or(name, |(_, image)| image.name()).clone();
@@ -41,7 +41,7 @@ pub async fn list(request: &Context<'_>, name: &RepositoryName) -> Result<Respon
 }
 
 /// Lists the repositories.
-pub async fn catalog(request: &Context<'_>) -> Result<Response<Body>, Error> {
+pub(crate) async fn catalog(request: &Context<'_>) -> Result<Response<Body>, Error> {
     let listing = request.listing().ok_or(Error::Unauthenticated)?;
     let most = request.front.registry().settings().catalog_page;
     let (limit, last) = page(request, CATALOG_PAGE.min(most), most)?;

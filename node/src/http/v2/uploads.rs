@@ -11,7 +11,7 @@ use uuid::Uuid;
 pub(in crate::http) const CHUNK_BYTES_MIN: usize = 16 << 20;
 
 /// end-4a, 4b, 11: opens an upload, accepts a whole blob, or mounts one.
-pub async fn open(request: &Context<'_>, name: &RepositoryName) -> Result<Response<Body>, Error> {
+pub(crate) async fn open(request: &Context<'_>, name: &RepositoryName) -> Result<Response<Body>, Error> {
     let registry = request.front.registry();
     let grant = request.grant(name)?;
     let query = Query::of(&request.head.uri);
@@ -50,13 +50,13 @@ pub async fn open(request: &Context<'_>, name: &RepositoryName) -> Result<Respon
 }
 
 /// end-13: progress of an upload.
-pub async fn status(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
+pub(crate) async fn status(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
     let upload = request.front.registry().upload_status(&request.grant(name)?, id).await?;
     Ok(progress(request, StatusCode::NO_CONTENT, name, upload))
 }
 
 /// end-5: adds a chunk to an upload.
-pub async fn write(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
+pub(crate) async fn write(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
     match request.front.registry().write_chunk(&grant, id, chunk(request, &grant).await?).await {
         Ok(upload) => {
@@ -68,7 +68,7 @@ pub async fn write(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Re
 }
 
 /// end-6: finishes an upload. The request has the digest and may have the last chunk.
-pub async fn finish(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
+pub(crate) async fn finish(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
     let digest = Query::of(&request.head.uri).get("digest").ok_or(Error::DigestMissing)?;
     let digest = digest.parse()?;
@@ -79,7 +79,7 @@ pub async fn finish(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> R
 }
 
 /// end-14: cancels an upload. Push permission is enough, even if deletes are disabled.
-pub async fn cancel(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
+pub(crate) async fn cancel(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
     request.front.registry().cancel_upload(&request.grant(name)?, id).await?;
     request.front.metrics().upload_ended("cancelled");
     let mut response = empty(StatusCode::NO_CONTENT);

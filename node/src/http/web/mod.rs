@@ -36,10 +36,10 @@ const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; i
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
 /// Returns the status of this node, as operators get it.
-pub type GetStatus = Box<dyn Fn() -> BoxFuture<'static, anyhow::Result<Status>> + Send + Sync>;
+pub(crate) type GetStatus = Box<dyn Fn() -> BoxFuture<'static, anyhow::Result<Status>> + Send + Sync>;
 
 /// Components and settings of the web page and its API.
-pub struct Web {
+pub(crate) struct Web {
     /// The setting for `/ui/`.
     pub ui: Served,
     /// The setting for `/api/v1/`.

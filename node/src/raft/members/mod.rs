@@ -114,7 +114,7 @@ impl NodeChange {
 }
 
 /// Accepts requests to change the members.
-pub struct Desk(mpsc::Sender<Call>);
+pub(crate) struct Desk(mpsc::Sender<Call>);
 
 enum Call {
     Join { caller: NodeInfo, node_id: u64, answer: oneshot::Sender<wire::JoinResponse> },
@@ -123,7 +123,7 @@ enum Call {
 
 impl Desk {
     /// Adds a node to the cluster, or updates the address of an existing one.
-    pub async fn join(&self, request: wire::JoinRequest) -> Result<wire::JoinResponse, Status> {
+    pub(crate) async fn join(&self, request: wire::JoinRequest) -> Result<wire::JoinResponse, Status> {
         let wire::JoinRequest { disk_id, address, name, node_id, .. } = request;
         let disk_id = DiskId::from_bytes(&disk_id).ok_or_else(|| Status::invalid_argument("invalid disk id"))?;
         let caller = NodeInfo { address, disk_id, name };
@@ -131,7 +131,7 @@ impl Desk {
     }
 
     /// Makes a change that an operator requested.
-    pub async fn change(&self, request: wire::ChangeNodesRequest) -> Result<wire::ChangeNodesResponse, Status> {
+    pub(crate) async fn change(&self, request: wire::ChangeNodesRequest) -> Result<wire::ChangeNodesResponse, Status> {
         let change = NodeChange::from_wire(request).ok_or_else(|| Status::unimplemented("unknown change"))?;
         self.call(|answer| Call::Change { change, answer }).await
     }
@@ -146,7 +146,7 @@ impl Desk {
 }
 
 /// Creates the desk and the task that handles its requests. `cluster` is the section of the configuration.
-pub fn open(
+pub(crate) fn open(
     replica: Arc<Replica>,
     cluster: Option<config::Cluster>,
 ) -> (Desk, impl Future<Output = ()> + Send + 'static) {
@@ -401,7 +401,7 @@ impl Task {
 }
 
 /// Number of voters that a cluster with `voters` should have. `set` is the number in the state; 0 if there is none yet.
-pub fn wanted_voters(set: u32, cluster: Option<&config::Cluster>, voters: usize) -> usize {
+pub(crate) fn wanted_voters(set: u32, cluster: Option<&config::Cluster>, voters: usize) -> usize {
     match usize::try_from(set) {
         Ok(0) | Err(_) => cluster.map_or(1, |cluster| cluster.bootstrap_expect).max(voters),
         Ok(set) => set,

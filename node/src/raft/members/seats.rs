@@ -17,11 +17,11 @@ use std::{
 };
 
 /// Number of voters below which a cluster with `cluster.voters: auto` does not shrink.
-pub const ELASTIC_MIN: usize = 3;
+pub(crate) const ELASTIC_MIN: usize = 3;
 
 /// State of the members, as this node knows it.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub(crate) struct Facts {
     /// The voters. During a change of the voters, those after it.
     pub voters: BTreeSet<u64>,
     /// True during a change of the voters.
@@ -54,7 +54,7 @@ pub struct Facts {
 
 /// A change of the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Replace the set of voters. Nodes that lose their seats become learners if `retain`; otherwise they are removed.
     Vote { voters: BTreeSet<u64>, retain: bool },
     /// Remove a learner.
@@ -95,7 +95,7 @@ impl Facts {
     }
 
     /// True if the member answers and its disk works. Only such nodes get a seat or the leadership.
-    pub fn is_fit(&self, id: u64) -> bool {
+    pub(crate) fn is_fit(&self, id: u64) -> bool {
         !self.silent.contains_key(&id) && !self.unfit.contains(&id)
     }
 
@@ -115,7 +115,7 @@ impl Facts {
 
     /// Largest odd number of voters that the members can fill. A silent voter counts until it is dead. A cluster of several voters
     /// never shrinks to one.
-    pub fn fillable(&self) -> usize {
+    pub(crate) fn fillable(&self) -> usize {
         let counts = |id: u64| match self.silent.contains_key(&id) {
             true => self.voters.contains(&id) && !self.is_dead(id),
             false => !self.unfit.contains(&id),
@@ -154,7 +154,7 @@ impl Facts {
 }
 
 /// Next change that the membership needs. `None` if there is none, or if it must wait.
-pub fn next_step(facts: &Facts) -> Option<Step> {
+pub(crate) fn next_step(facts: &Facts) -> Option<Step> {
     let Facts { voters, addresses, silent, .. } = facts;
     if !facts.is_settled {
         return None;
@@ -196,7 +196,7 @@ pub fn next_step(facts: &Facts) -> Option<Step> {
 
 /// Next step of a change that an operator requested; `None` if it is complete. Fails with the reason if it is not possible. The
 /// membership must be settled and not joint.
-pub fn step_for(facts: &Facts, change: NodeChange) -> Result<Option<Step>, String> {
+pub(crate) fn step_for(facts: &Facts, change: NodeChange) -> Result<Option<Step>, String> {
     let Facts { voters, addresses, silent, me, .. } = facts;
     if !voters.contains(me) {
         return Ok(Some(Step::HandOver(None)));
@@ -264,7 +264,7 @@ pub fn step_for(facts: &Facts, change: NodeChange) -> Result<Option<Step>, Strin
 /// Counts for how long members have been silent. `heard` has the time since the last answer of each member, and zero for this
 /// node. `passed` is the time since the last count. At most `passed_max` of it counts, because a node that was paused could not
 /// hear the others. Nothing counts while this node hears no majority of the voters, because it may be the one that is cut off.
-pub fn count_silence(
+pub(crate) fn count_silence(
     before: &BTreeMap<u64, Duration>,
     voters: &BTreeSet<u64>,
     passed: Duration,

@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 use std::{collections::BTreeSet, time::Duration};
 
 /// Longest wait for a vote, and for the end of another node's election.
-pub const VOTE_WAIT_MAX: Duration = Duration::from_secs(30);
+pub(crate) const VOTE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Votes that this node has received in its last campaign.
 #[derive(Default)]
-pub struct Ballots(Mutex<Option<Campaign>>);
+pub(crate) struct Ballots(Mutex<Option<Campaign>>);
 
 struct Campaign {
     vote: Vote,
@@ -25,7 +25,7 @@ struct Campaign {
 
 impl Ballots {
     /// Records that `voter` has granted `vote` to a log that ends with `last`.
-    pub fn note(&self, vote: Vote, last: Option<LogId>, voter: u64, is_late: bool) {
+    pub(crate) fn note(&self, vote: Vote, last: Option<LogId>, voter: u64, is_late: bool) {
         let mut campaign = self.0.lock();
         campaign.take_if(|campaign| campaign.vote < vote);
         let voters = || BTreeSet::from([vote.leader_id.node_id]);
@@ -37,7 +37,7 @@ impl Ballots {
     }
 
     /// End of the candidate's log, if the campaign for `vote` was won with late votes. Returns it only once.
-    pub fn take_won(&self, vote: Vote, members: &Membership) -> Option<Option<LogId>> {
+    pub(crate) fn take_won(&self, vote: Vote, members: &Membership) -> Option<Option<LogId>> {
         let mut campaign = self.0.lock();
         let won = campaign.take_if(|campaign| {
             campaign.has_late

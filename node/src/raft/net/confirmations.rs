@@ -12,11 +12,11 @@ use tokio::sync::watch;
 
 /// Position of a request, or of the beginning of a read, among the reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Round(u64);
+pub(crate) struct Round(u64);
 
 /// Answers that this node has received as a leader.
 #[derive(Default)]
-pub struct Confirmations {
+pub(crate) struct Confirmations {
     round: AtomicU64,
     answered: watch::Sender<Answered>,
 }
@@ -30,17 +30,17 @@ struct Answered {
 
 impl Confirmations {
     /// Begins a read. Only requests that are sent from now on have this round, or a later one.
-    pub fn begin(&self) -> Round {
+    pub(crate) fn begin(&self) -> Round {
         Round(self.round.fetch_add(1, Ordering::SeqCst) + 1)
     }
 
     /// Round of a request that is about to be sent.
-    pub fn round(&self) -> Round {
+    pub(crate) fn round(&self) -> Round {
         Round(self.round.load(Ordering::SeqCst))
     }
 
     /// Records that `node` has accepted this node as the leader of `term`, in its answer to a request of `round`.
-    pub fn note(&self, node: u64, term: u64, round: Round) {
+    pub(crate) fn note(&self, node: u64, term: u64, round: Round) {
         self.answered.send_if_modified(|answered| {
             if term > answered.term {
                 *answered = Answered { term, rounds: BTreeMap::new() };
@@ -54,12 +54,12 @@ impl Confirmations {
     }
 
     /// The newest round in which `node` has accepted this node as the leader.
-    pub fn last(&self, node: u64) -> Option<Round> {
+    pub(crate) fn last(&self, node: u64) -> Option<Round> {
         self.answered.borrow().rounds.get(&node).copied()
     }
 
     /// Waits until a majority of `members` has accepted `me` as the leader of `term` since `round`. That may never happen.
-    pub async fn wait(&self, me: u64, term: u64, round: Round, members: &Membership) {
+    pub(crate) async fn wait(&self, me: u64, term: u64, round: Round, members: &Membership) {
         let is_confirmed = |answered: &Answered| {
             quorum::has_quorum(members, |id| {
                 id == me || answered.term == term && answered.rounds.get(&id) >= Some(&round)

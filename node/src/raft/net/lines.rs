@@ -22,29 +22,29 @@ use tokio::{
 use tonic::Status;
 
 /// First byte of a line.
-pub const FIRST_BYTE: u8 = b'L';
+pub(crate) const FIRST_BYTE: u8 = b'L';
 /// A line that was idle for this long is not used again: its other end may be gone without a word.
-pub const IDLE_MAX: Duration = Duration::from_secs(3);
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(3);
 /// Shortest time between two new lines to a node, and the longest wait for one.
 const DIAL_INTERVAL: Duration = Duration::from_secs(2);
 /// Number of idle lines to each node.
 const LINES_MAX: usize = 4;
 
-pub async fn send(stream: &mut impl Stream, message: &impl Message) -> io::Result<()> {
+pub(crate) async fn send(stream: &mut impl Stream, message: &impl Message) -> io::Result<()> {
     let mut bytes = u16::try_from(message.encoded_len()).map_err(io::Error::other)?.to_be_bytes().to_vec();
     message.encode(&mut bytes)?;
     stream.write_all(&bytes).await?;
     stream.flush().await
 }
 
-pub async fn receive<M: Message + Default>(stream: &mut impl Stream) -> io::Result<M> {
+pub(crate) async fn receive<M: Message + Default>(stream: &mut impl Stream) -> io::Result<M> {
     let mut bytes = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut bytes).await?;
     Ok(M::decode(&*bytes)?)
 }
 
 /// The lines of this node to the others.
-pub struct Lines {
+pub(crate) struct Lines {
     pub peers: Arc<Peers>,
     me: LocalNode,
     /// Runtime of the readers.
@@ -78,12 +78,12 @@ impl Line {
 }
 
 impl Lines {
-    pub fn new(me: LocalNode, peers: Arc<Peers>, runtime: Handle) -> Arc<Self> {
+    pub(crate) fn new(me: LocalNode, peers: Arc<Peers>, runtime: Handle) -> Arc<Self> {
         Arc::new(Self { peers, me, runtime, by_node: Mutex::default() })
     }
 
     /// Makes a call to a member. `None` if there is no line to it now.
-    pub async fn call<R: Message + Default>(
+    pub(crate) async fn call<R: Message + Default>(
         self: &Arc<Self>,
         id: u64,
         node: &NodeInfo,

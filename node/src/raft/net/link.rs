@@ -29,9 +29,9 @@ pub type Connection = Box<dyn Stream>;
 /// Accepted connections with the addresses of their clients.
 pub type Accepted = BoxStream<'static, io::Result<(Connection, SocketAddr)>>;
 /// See [`Link::dial`].
-pub type Dial = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Connection>> + Send + Sync>;
+pub(crate) type Dial = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Connection>> + Send + Sync>;
 /// See [`Link::listen`].
-pub type Listen = Arc<dyn Fn(String, Users) -> BoxFuture<'static, io::Result<Accepted>> + Send + Sync>;
+pub(crate) type Listen = Arc<dyn Fn(String, Users) -> BoxFuture<'static, io::Result<Accepted>> + Send + Sync>;
 
 /// Opens connections to the cluster ports of other nodes, and accepts them on this node's port.
 #[derive(Clone)]

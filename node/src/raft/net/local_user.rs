@@ -18,7 +18,7 @@ static KERNEL_ANSWERS: AtomicBool = AtomicBool::new(false);
 
 /// True if the process that connected from `from` to `to` belongs to this process's user or to root. `None` if the connection is
 /// closed.
-pub fn is_ours(from: SocketAddr, to: SocketAddr) -> io::Result<Option<bool>> {
+pub(crate) fn is_ours(from: SocketAddr, to: SocketAddr) -> io::Result<Option<bool>> {
     let (from, to) = (canonical(from), canonical(to));
     let owner = match ask_kernel(from, to) {
         Ok(owner) => {

@@ -22,12 +22,12 @@ fn shared(cluster: &Cluster) -> Option<&str> {
 }
 
 /// True if the configuration lets this node expect several others.
-pub fn has_several(cluster: &Cluster) -> bool {
+pub(crate) fn has_several(cluster: &Cluster) -> bool {
     cluster.peers.len() > 1 || cluster.bootstrap_expect > 1 && shared(cluster).is_some()
 }
 
 /// The peers, with or without this node. Each call looks a shared name up again.
-pub async fn peers(cluster: Option<&Cluster>) -> Vec<String> {
+pub(crate) async fn peers(cluster: Option<&Cluster>) -> Vec<String> {
     let Some(cluster) = cluster else { return Vec::new() };
     let Some(peer) = shared(cluster) else { return cluster.peers.clone() };
     let found = timeout(LOOKUP_MAX, lookup_host(peer)).await.ok().and_then(Result::ok);
@@ -46,12 +46,12 @@ fn spread(peer: &str, mut found: BTreeSet<SocketAddr>) -> Vec<String> {
 }
 
 /// The `host:port` to connect to.
-pub fn target(peer: &str) -> &str {
+pub(crate) fn target(peer: &str) -> &str {
     peer.split_once('@').map_or(peer, |(_, target)| target)
 }
 
 /// The name or IP address for which the certificate of a peer must be valid.
-pub fn host(peer: &str) -> &str {
+pub(crate) fn host(peer: &str) -> &str {
     let host = peer.split_once('@').or_else(|| peer.rsplit_once(':')).map_or(peer, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']')
 }

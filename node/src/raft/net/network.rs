@@ -53,7 +53,7 @@ impl From<Malformed> for RpcError {
 }
 
 /// Creates clients for openraft.
-pub struct Network {
+pub(crate) struct Network {
     /// This node.
     pub me: LocalNode,
     /// Its connections.
@@ -106,7 +106,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 /// Client for one peer.
-pub struct Client {
+pub(crate) struct Client {
     me: LocalNode,
     target: u64,
     node: NodeInfo,

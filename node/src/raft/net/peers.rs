@@ -30,14 +30,14 @@ use tonic::{
 };
 
 /// Largest size of a message in bytes, for clients and servers.
-pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 16 << 20;
 const CHANNELS_MAX: usize = 256;
 /// Time from a change of the certificates to the renewal of the connections. So the files can be replaced on all nodes at once.
 const RENEWAL_DELAY: Duration = Duration::from_secs(5);
 
 /// Purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Lane {
+pub(crate) enum Lane {
     /// Log entries.
     Append,
     /// Heartbeats, votes and leadership transfers.
@@ -50,7 +50,7 @@ pub enum Lane {
 
 /// The sender and the receiver of a call, checked by the receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Envelope {
+pub(crate) struct Envelope {
     /// Id of the cluster that both belong to.
     pub cluster_id: String,
     /// The sender.
@@ -65,7 +65,7 @@ pub struct Envelope {
 
 /// Identity of this node in its cluster.
 #[derive(Clone, Debug)]
-pub struct LocalNode {
+pub(crate) struct LocalNode {
     /// Id of the cluster.
     pub cluster_id: String,
     /// Name of the cluster.
@@ -80,7 +80,7 @@ pub struct LocalNode {
 
 impl LocalNode {
     /// Headers for calls to another member. Fails if the cluster id is not a valid header value.
-    pub fn seal(&self, to_node: u64, to: &NodeInfo) -> Result<Seal, Status> {
+    pub(crate) fn seal(&self, to_node: u64, to: &NodeInfo) -> Result<Seal, Status> {
         let envelope = Envelope {
             cluster_id: self.cluster_id.clone(),
             from_node: self.node_id,
@@ -93,7 +93,7 @@ impl LocalNode {
 }
 
 /// Header with the id of the cluster.
-pub const CLUSTER: &str = "flotilla-cluster";
+pub(crate) const CLUSTER: &str = "flotilla-cluster";
 const FROM_NODE: &str = "flotilla-from-node";
 const FROM_DISK: &str = "flotilla-from-disk";
 const TO_NODE: &str = "flotilla-to-node";
@@ -101,7 +101,7 @@ const TO_DISK: &str = "flotilla-to-disk";
 
 impl Envelope {
     /// Reads the envelope from the headers of a call.
-    pub fn read(metadata: &MetadataMap) -> Option<Self> {
+    pub(crate) fn read(metadata: &MetadataMap) -> Option<Self> {
         let text = |key| metadata.get(key)?.to_str().ok();
         let disk = |key| DiskId::from_bytes(&hex::decode(text(key)?).ok()?);
         Some(Self {
@@ -114,7 +114,7 @@ impl Envelope {
     }
 
     /// Headers with this envelope. Fails if the cluster id is not a valid header value.
-    pub fn sealed(&self) -> Result<Seal, Status> {
+    pub(crate) fn sealed(&self) -> Result<Seal, Status> {
         let value = |text: String| MetadataValue::try_from(text).map_err(|_| Status::internal("invalid cluster id"));
         Ok(Seal([
             (CLUSTER, value(self.cluster_id.clone())?),
@@ -128,7 +128,7 @@ impl Envelope {
 
 /// Adds the headers of an [`Envelope`] to every call.
 #[derive(Clone)]
-pub struct Seal([(&'static str, MetadataValue<Ascii>); 5]);
+pub(crate) struct Seal([(&'static str, MetadataValue<Ascii>); 5]);
 
 impl Interceptor for Seal {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
@@ -140,10 +140,10 @@ impl Interceptor for Seal {
 }
 
 /// A channel whose calls carry an [`Envelope`].
-pub type Sealed = InterceptedService<Channel, Seal>;
+pub(crate) type Sealed = InterceptedService<Channel, Seal>;
 
 /// All connections of this node.
-pub struct Peers {
+pub(crate) struct Peers {
     link: Link,
     tls: Option<Tls>,
     runtime: tokio::runtime::Handle,
@@ -165,13 +165,13 @@ struct Place {
 
 impl Peers {
     /// Creates an empty set of connections. They will run on `runtime`, whichever runtime uses them.
-    pub fn new(link: Link, tls: Option<Tls>, runtime: tokio::runtime::Handle) -> Self {
+    pub(crate) fn new(link: Link, tls: Option<Tls>, runtime: tokio::runtime::Handle) -> Self {
         let renewed = watch::Sender::new(());
         Self { link, tls, runtime, channels: Mutex::default(), renewed, addresses: Mutex::default() }
     }
 
     /// Opens new connections some time after the certificates have changed. Never returns.
-    pub async fn renew(&self) {
+    pub(crate) async fn renew(&self) {
         let Some(mut tls) = self.tls.clone() else { return std::future::pending().await };
         loop {
             tls.changed().await;
@@ -183,23 +183,23 @@ impl Peers {
     }
 
     /// Resolves after the next renewal of the connections. Calls without an end must then end, and begin again.
-    pub fn renewal(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn renewal(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut renewed = self.renewed.subscribe();
         async move { _ = renewed.changed().await }
     }
 
     /// Expiry of this node's certificate in Unix seconds.
-    pub fn certificate_expiry(&self) -> Option<u64> {
+    pub(crate) fn certificate_expiry(&self) -> Option<u64> {
         self.tls.as_ref()?.expiry()
     }
 
     /// True if a TLS handshake has failed in the last seconds.
-    pub fn has_tls_failures(&self) -> bool {
+    pub(crate) fn has_tls_failures(&self) -> bool {
         self.tls.as_ref().is_some_and(Tls::has_failures)
     }
 
     /// Connection to `address` for `lane`. It connects on first use and reconnects after a failure.
-    pub fn channel(&self, address: &str, lane: Lane) -> Result<Channel, Status> {
+    pub(crate) fn channel(&self, address: &str, lane: Lane) -> Result<Channel, Status> {
         let key = (address.to_owned(), lane);
         let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(&key) {
@@ -217,19 +217,19 @@ impl Peers {
     }
 
     /// Opens a connection to `address` that is used for one purpose only, on the runtime of the caller.
-    pub async fn connect(&self, address: &str) -> io::Result<Connection> {
+    pub(crate) async fn connect(&self, address: &str) -> io::Result<Connection> {
         open(self.link.clone(), self.tls.clone(), address.to_owned()).await
     }
 
     /// Records the address at which a member was found.
-    pub fn place(&self, node_id: u64, address: &str) {
+    pub(crate) fn place(&self, node_id: u64, address: &str) {
         let mut addresses = self.addresses.lock();
         address.clone_into(&mut addresses.entry(node_id).or_default().current);
     }
 
     /// Current address of a member, which has the address `listed` in the membership. If the member was found at another one, that
     /// one counts until the membership changes.
-    pub fn locate(&self, node_id: u64, listed: &str) -> String {
+    pub(crate) fn locate(&self, node_id: u64, listed: &str) -> String {
         let mut addresses = self.addresses.lock();
         let place = addresses.entry(node_id).or_default();
         let before = place.listed.replace(listed.to_owned());
@@ -240,31 +240,31 @@ impl Peers {
     }
 
     /// Last known address of a member.
-    pub fn address_of(&self, node_id: u64) -> Option<String> {
+    pub(crate) fn address_of(&self, node_id: u64) -> Option<String> {
         let addresses = self.addresses.lock();
         addresses.get(&node_id).map(|place| place.current.clone())
     }
 
     /// Client of the Raft service of a member.
-    pub fn raft(&self, address: &str, seal: &Seal, lane: Lane) -> Result<RaftClient<Sealed>, Status> {
+    pub(crate) fn raft(&self, address: &str, seal: &Seal, lane: Lane) -> Result<RaftClient<Sealed>, Status> {
         let client = RaftClient::with_interceptor(self.channel(address, lane)?, seal.clone());
         Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
     /// Client of the Forward service of a member.
-    pub fn forward(&self, node: &NodeInfo, seal: &Seal) -> Result<ForwardClient<Sealed>, Status> {
+    pub(crate) fn forward(&self, node: &NodeInfo, seal: &Seal) -> Result<ForwardClient<Sealed>, Status> {
         let client = ForwardClient::with_interceptor(self.channel(&node.address, Lane::Forward)?, seal.clone());
         Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
     /// Client of the Outage service of a member.
-    pub fn outage(&self, address: &str, seal: &Seal) -> Result<OutageClient<Sealed>, Status> {
+    pub(crate) fn outage(&self, address: &str, seal: &Seal) -> Result<OutageClient<Sealed>, Status> {
         let client = OutageClient::with_interceptor(self.channel(address, Lane::Forward)?, seal.clone());
         Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
     /// Client of the Join service at `address`.
-    pub fn join(&self, address: &str) -> Result<JoinClient<Channel>, Status> {
+    pub(crate) fn join(&self, address: &str) -> Result<JoinClient<Channel>, Status> {
         Ok(JoinClient::new(self.channel(address, Lane::Forward)?))
     }
 }

@@ -45,25 +45,25 @@ const GRACE: Duration = Duration::from_secs(10);
 const FAILURE_MEMORY: Duration = Duration::from_secs(10);
 
 /// Settings for both sides of a connection.
-pub struct Sides {
+pub(crate) struct Sides {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
     clients: Arc<dyn ClientCertVerifier>,
 }
 
 /// Reads the files again when they change.
-pub type Reloader = files::tls::Reloader<Sides>;
+pub(crate) type Reloader = files::tls::Reloader<Sides>;
 
 /// Performs handshakes. Cheap to clone.
 #[derive(Clone)]
-pub struct Tls {
+pub(crate) struct Tls {
     current: watch::Receiver<Arc<Settings<Sides>>>,
     failures: Arc<Throttle>,
     last_failure: Arc<Slot<Instant>>,
 }
 
 /// Authenticated client of a connection.
-pub struct Client {
+pub(crate) struct Client {
     /// Its certificate, followed by those of intermediate CAs.
     pub chain: Vec<CertificateDer<'static>>,
     since: UnixTime,
@@ -80,37 +80,41 @@ pub fn check(files: &ClusterTls, advertise: &str) -> anyhow::Result<Vec<String>>
 
 impl Tls {
     /// Reads the files once. Blocks.
-    pub fn load(files: &ClusterTls) -> Result<Self, Error> {
+    pub(crate) fn load(files: &ClusterTls) -> Result<Self, Error> {
         Ok(Self::open(files, None, Metrics::default())?.0)
     }
 
     /// Reads the files. The handshakes use changed files while the reloader runs. The certificate should be valid for the address
     /// `advertise`. Blocks.
-    pub fn open(files: &ClusterTls, advertise: Option<&str>, metrics: Metrics) -> Result<(Self, Reloader), Error> {
+    pub(crate) fn open(
+        files: &ClusterTls,
+        advertise: Option<&str>,
+        metrics: Metrics,
+    ) -> Result<(Self, Reloader), Error> {
         let reloader =
             Reloader::new(source(files.clone(), advertise), metrics).map_err(|error| Error::Tls(error.into()))?;
         Ok((Self { current: reloader.subscribe(), failures: Arc::default(), last_failure: Arc::default() }, reloader))
     }
 
     /// Earliest expiry of a certificate in this node's chain, in Unix seconds.
-    pub fn expiry(&self) -> Option<u64> {
+    pub(crate) fn expiry(&self) -> Option<u64> {
         self.current.borrow().not_after
     }
 
     /// True if a handshake has failed in the last seconds.
-    pub fn has_failures(&self) -> bool {
+    pub(crate) fn has_failures(&self) -> bool {
         self.last_failure.get().is_some_and(|last| last.elapsed() < FAILURE_MEMORY)
     }
 
     /// Waits until the files have changed.
-    pub async fn changed(&mut self) {
+    pub(crate) async fn changed(&mut self) {
         if self.current.changed().await.is_err() {
             std::future::pending::<()>().await; // the node stops
         }
     }
 
     /// Performs the handshake with the server at `address` (`host:port`). Its certificate must be valid for this host.
-    pub async fn connect(&self, address: &str, stream: Connection) -> io::Result<Connection> {
+    pub(crate) async fn connect(&self, address: &str, stream: Connection) -> io::Result<Connection> {
         let name = ServerName::try_from(host(address)).map_err(io::Error::other)?.to_owned();
         let connector = TlsConnector::from(self.current.borrow().value.client.clone());
         let connected = timeout(HANDSHAKE_MAX, connector.connect(name, stream)).await?;
@@ -118,7 +122,7 @@ impl Tls {
     }
 
     /// Performs the handshake with the client at `address`.
-    pub async fn accept(&self, address: &str, stream: Connection) -> io::Result<(Connection, Client)> {
+    pub(crate) async fn accept(&self, address: &str, stream: Connection) -> io::Result<(Connection, Client)> {
         let acceptor = TlsAcceptor::from(self.current.borrow().value.server.clone());
         let accepted = timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await?;
         let stream = accepted.inspect_err(|error| self.report(address, error))?;
@@ -127,7 +131,7 @@ impl Tls {
     }
 
     /// Waits until the CA of a client is no longer trusted. An expired certificate is not a reason.
-    pub async fn distrusts(mut self, client: &Client) {
+    pub(crate) async fn distrusts(mut self, client: &Client) {
         loop {
             self.changed().await;
             if !self.trusts(client) {

@@ -39,7 +39,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Sender of a call. Each request has it as an extension.
 #[derive(Clone, Debug)]
-pub struct Caller {
+pub(crate) struct Caller {
     /// Its address.
     pub from: IpAddr,
     /// SHA-256 of its certificate, in hex. `None` without TLS.
@@ -47,7 +47,7 @@ pub struct Caller {
 }
 
 /// Opens the cluster port and serves it until the node stops.
-pub async fn listen(host: &Arc<Host>, cluster: &config::Cluster, tls: Option<Tls>) -> Result<(), Error> {
+pub(crate) async fn listen(host: &Arc<Host>, cluster: &config::Cluster, tls: Option<Tls>) -> Result<(), Error> {
     let users = match tls {
         Some(_) => Users::All,
         None if config::address::is_loopback(&cluster.addr) => Users::Own,

@@ -47,7 +47,7 @@ type AppendRequest = AppendEntriesRequest<TypeConfig>;
 
 /// All services of the cluster port, selected by the first segment of the path.
 #[derive(Clone)]
-pub struct Port {
+pub(crate) struct Port {
     raft: RaftServer<Peer>,
     forward: ForwardServer<Peer>,
     join: JoinServer<Peer>,
@@ -57,7 +57,7 @@ pub struct Port {
 
 impl Port {
     /// Creates the services of a node.
-    pub fn new(host: &Arc<Host>) -> Self {
+    pub(crate) fn new(host: &Arc<Host>) -> Self {
         let raft = RaftServer::new(Peer(host.clone()));
         let forward = ForwardServer::new(Peer(host.clone()));
         Self {
@@ -93,7 +93,7 @@ impl Service<http::Request<Body>> for Port {
 
 /// Implementation of the services.
 #[derive(Clone)]
-pub struct Peer(pub(crate) Arc<Host>);
+pub(crate) struct Peer(pub(crate) Arc<Host>);
 
 /// Treatment of a sender that is not in the membership known to this node.
 #[derive(Clone, Copy, PartialEq, Eq)]

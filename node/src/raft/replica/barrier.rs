@@ -22,7 +22,7 @@ const ATTEMPT: Duration = Duration::from_secs(2);
 const WAITING_MAX: usize = 65_536;
 
 /// The barrier of a node.
-pub struct Barrier {
+pub(crate) struct Barrier {
     replica: Arc<Replica>,
     tasks: TaskTracker,
     runtime: tokio::runtime::Handle,
@@ -56,13 +56,13 @@ impl Drop for Turn<'_> {
 
 impl Barrier {
     /// Creates a barrier. Rounds for readers that had to wait run on `runtime`.
-    pub fn new(replica: Arc<Replica>, tasks: TaskTracker, runtime: tokio::runtime::Handle) -> Arc<Self> {
+    pub(crate) fn new(replica: Arc<Replica>, tasks: TaskTracker, runtime: tokio::runtime::Handle) -> Arc<Self> {
         let (queue, opened, fresh) = (Mutex::default(), Instant::now(), AtomicU64::new(0));
         Arc::new(Self { replica, tasks, runtime, queue, opened, fresh })
     }
 
     /// Waits until the local state contains every change that any node acknowledged before the call.
-    pub async fn pass(self: &Arc<Self>, deadline: Instant) -> Result<(), Error> {
+    pub(crate) async fn pass(self: &Arc<Self>, deadline: Instant) -> Result<(), Error> {
         if self.replica.is_alone() {
             self.note(Instant::now());
             return Ok(());
@@ -89,7 +89,7 @@ impl Barrier {
     }
 
     /// Time since the start of the last successful round.
-    pub fn fresh_age(&self) -> Option<Duration> {
+    pub(crate) fn fresh_age(&self) -> Option<Duration> {
         let fresh = self.fresh.load(Ordering::Relaxed).checked_sub(1)?;
         Some(self.opened.elapsed().saturating_sub(Duration::from_micros(fresh)))
     }

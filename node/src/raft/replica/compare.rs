@@ -15,7 +15,7 @@ mod agreement;
 pub(crate) mod committed;
 mod scope;
 
-pub use agreement::Agreement;
+pub(crate) use agreement::Agreement;
 
 use super::{Replica, opened::Opened};
 use crate::raft::{
@@ -35,18 +35,18 @@ use tonic::{Code, Status};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval between two comparisons.
-pub const INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const INTERVAL: Duration = Duration::from_millis(500);
 /// Time for which an answer counts as recent.
-pub const LATELY: Duration = Duration::from_millis(1500);
+pub(crate) const LATELY: Duration = Duration::from_millis(1500);
 /// Number of consecutive comparisons in which this node must count as removed before it stops. A time would also count while the
 /// process is paused.
 const REFUSALS: u32 = 6;
 
 /// Reason why the state of a node must not be used.
-pub const DIVERGED: &str = "a majority of the nodes has a different history";
+pub(crate) const DIVERGED: &str = "a majority of the nodes has a different history";
 
 /// Answer of one node.
-pub struct Heard {
+pub(crate) struct Heard {
     /// The answer.
     pub answer: wire::CompareResponse,
     history: History,
@@ -55,7 +55,7 @@ pub struct Heard {
 }
 
 /// Asks `nodes` once. Returns the answers.
-pub async fn ask_all(
+pub(crate) async fn ask_all(
     opened: &Opened,
     peers: &Peers,
     agreement: &Agreement,
@@ -117,7 +117,7 @@ fn is_refusal(status: &Status) -> bool {
 }
 
 /// The other members.
-pub fn others(me: &LocalNode, membership: &StoredMembership) -> BTreeMap<u64, NodeInfo> {
+pub(crate) fn others(me: &LocalNode, membership: &StoredMembership) -> BTreeMap<u64, NodeInfo> {
     let nodes = membership.membership().nodes().map(|(id, info)| (*id, info.clone()));
     nodes.filter(|(id, _)| *id != me.node_id).collect()
 }
@@ -134,7 +134,7 @@ pub(crate) fn judge(voters: usize, i_vote: bool, opinions: impl IntoIterator<Ite
 }
 
 /// Compares this node with the members of its `scope` until it stops. Returns the failure if this node must not continue.
-pub async fn watch(replica: &Replica, opened: &Opened) -> Option<Failure> {
+pub(crate) async fn watch(replica: &Replica, opened: &Opened) -> Option<Failure> {
     let failed = |reason: String| Some(Failure { reason, lasts: false });
     let mut timer = tokio::time::interval(INTERVAL);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 const STEPS: u32 = 6;
 
 /// Runs until the node stops.
-pub async fn watch(replica: Arc<Replica>) {
+pub(crate) async fn watch(replica: Arc<Replica>) {
     // The node must not wait until these entries are applied, which needs a leader: after a power failure, only a node that
     // cannot win may know of the last commit.
     let (known, mut log) = (replica.agreement.committed(), replica.log.clone());

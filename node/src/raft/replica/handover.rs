@@ -12,7 +12,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// If this node is the leader, hands over to the `wanted` voter with the most complete log and waits up to 2 s until that node
 /// leads. Returns `true` if this node is not, or no longer, the leader.
-pub async fn hand_over(replica: &Replica, wanted: impl Fn(u64) -> bool) -> bool {
+pub(crate) async fn hand_over(replica: &Replica, wanted: impl Fn(u64) -> bool) -> bool {
     let metrics = replica.raft.metrics().borrow_watched().clone();
     if metrics.state != ServerState::Leader {
         return true;
@@ -53,7 +53,7 @@ fn ails(replica: &Replica) -> Option<&'static str> {
 }
 
 /// Hands over leadership whenever this node leads but should not. Runs until the node stops.
-pub async fn watch(replica: &Replica) {
+pub(crate) async fn watch(replica: &Replica) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(INTERVAL / 2) => {}

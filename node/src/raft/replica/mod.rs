@@ -58,13 +58,13 @@ use tokio::{sync::SetOnce, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 /// Time without progress after which a disk counts as hung.
-pub const STALLED_MAX: Duration = Duration::from_millis(2500);
+pub(crate) const STALLED_MAX: Duration = Duration::from_millis(2500);
 
 /// openraft with our types.
-pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// A running voter or learner.
-pub struct Replica {
+pub(crate) struct Replica {
     /// Its identity.
     pub me: LocalNode,
     /// openraft.
@@ -108,7 +108,7 @@ pub struct Replica {
 
 impl Replica {
     /// Starts openraft with the opened log and state, on the calling runtime. `agreement` is the result of `admission`.
-    pub async fn start(
+    pub(crate) async fn start(
         opened: &Opened,
         machine: StateMachine,
         agreement: Agreement,
@@ -167,52 +167,52 @@ impl Replica {
     }
 
     /// Records a message from a leader.
-    pub fn hear(&self) {
+    pub(crate) fn hear(&self) {
         self.heard_ms.fetch_max(self.elapsed_ms(), Ordering::Relaxed);
     }
 
     /// Time since the start of this replica.
-    pub fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.started.elapsed()
     }
 
     /// Time for a change in Unix milliseconds: that on which most nodes agree. 0, which changes nothing, while a node that has just
     /// started knows no other clock.
-    pub fn wall_ms(&self) -> u64 {
+    pub(crate) fn wall_ms(&self) -> u64 {
         let last = || self.state.view().and_then(|view| view.cluster()).map_or(0, |cluster| cluster.wall);
         let own = || if self.elapsed() < LATELY && self.has_others() { 0 } else { clock::wall_ms() };
         self.agreement.measures.agreed(last).unwrap_or_else(own)
     }
 
     /// True if the cluster has other members.
-    pub fn has_others(&self) -> bool {
+    pub(crate) fn has_others(&self) -> bool {
         let server = self.raft.server_metrics();
         server.borrow_watched().membership_config.membership().nodes().any(|(id, _)| *id != self.me.node_id)
     }
 
     /// Time for which operations on this node's disk have been waiting without progress.
-    pub fn stalled(&self) -> Duration {
+    pub(crate) fn stalled(&self) -> Duration {
         self.log.stalled().max(self.state.stalled()).max(self.disk.stalled())
     }
 
     /// Number of entries in this node's log that its state has not applied yet.
-    pub fn unapplied(&self) -> u64 {
+    pub(crate) fn unapplied(&self) -> u64 {
         let last = self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
         last.saturating_sub(self.state.applied_index())
     }
 
     /// True if this node can lead: its disk responds and has free space.
-    pub fn is_fit(&self) -> bool {
+    pub(crate) fn is_fit(&self) -> bool {
         self.stalled() < STALLED_MAX && !self.disk.is_full()
     }
 
     /// True if this node has no disk space for further entries from the leader.
-    pub fn is_disk_spent(&self) -> bool {
+    pub(crate) fn is_disk_spent(&self) -> bool {
         self.disk.is_spent(self.state.overlay_bytes())
     }
 
     /// On the leader: true if a new entry would not be committed, because it needs a voter that has no disk space for it.
-    pub fn followers_lack_room(&self) -> bool {
+    pub(crate) fn followers_lack_room(&self) -> bool {
         let Some(with_room) = self.agreement.with_room() else { return false };
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
         !quorum::has_quorum(membership.membership(), |id| id == self.me.node_id || with_room.contains(&id))
@@ -223,14 +223,14 @@ impl Replica {
     }
 
     /// Time since this node last heard of a leader with a quorum. Zero if it is the leader and the only voter.
-    pub fn leaderless(&self) -> Duration {
+    pub(crate) fn leaderless(&self) -> Duration {
         self.hear_quorum();
         Duration::from_millis(self.elapsed_ms().saturating_sub(self.heard_ms.load(Ordering::Relaxed)))
     }
 
     /// On the leader: records the last answer of its quorum. If the node loses leadership, [`Self::leaderless`] counts from
     /// there. Must be called regularly.
-    pub fn hear_quorum(&self) {
+    pub(crate) fn hear_quorum(&self) {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader {
@@ -247,7 +247,7 @@ impl Replica {
     }
 
     /// Last known leader. It may have failed since.
-    pub fn leader(&self) -> Option<(u64, NodeInfo)> {
+    pub(crate) fn leader(&self) -> Option<(u64, NodeInfo)> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let id = metrics.current_leader?;
@@ -255,13 +255,13 @@ impl Replica {
     }
 
     /// The leader, if this node has recently heard of it.
-    pub fn live_leader(&self) -> Option<u64> {
+    pub(crate) fn live_leader(&self) -> Option<u64> {
         let leader = self.raft.server_metrics().borrow_watched().current_leader?;
         (self.leaderless() < self.options.leader_memory()).then_some(leader)
     }
 
     /// Waits until this node knows a leader other than `leader`.
-    pub async fn leader_is_not(&self, leader: u64) {
+    pub(crate) async fn leader_is_not(&self, leader: u64) {
         let mut server = self.raft.server_metrics();
         while server.borrow_watched().current_leader.is_none_or(|current| current == leader) {
             if server.changed().await.is_err() {
@@ -271,7 +271,7 @@ impl Replica {
     }
 
     /// Waits until there has been no leader with a quorum for `options.give_up_after`.
-    pub async fn quorum_is_lost(&self) {
+    pub(crate) async fn quorum_is_lost(&self) {
         loop {
             tokio::time::sleep(self.options.election_max).await;
             if self.leaderless() >= self.options.give_up_after {
@@ -281,7 +281,7 @@ impl Replica {
     }
 
     /// True if this node believes that it is the leader.
-    pub fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.raft.server_metrics().borrow_watched().state == ServerState::Leader
     }
 
@@ -289,7 +289,7 @@ impl Replica {
     /// applied an entry of its own term. Then no other node acknowledges changes, and this node does so only after applying them.
     /// Another voter can acknowledge a change only after this node's openraft has adopted the membership with that voter and has
     /// published it in its metrics.
-    pub fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         metrics.state == ServerState::Leader
@@ -299,7 +299,7 @@ impl Replica {
     }
 
     /// Waits until entry `index` is in the local state; `false` if the node stops first.
-    pub async fn applied(&self, index: u64) -> bool {
+    pub(crate) async fn applied(&self, index: u64) -> bool {
         if self.state.applied_index() >= index {
             return true;
         }
@@ -312,7 +312,7 @@ impl Replica {
     }
 
     /// Waits until openraft has stopped. Returns the error, or `None` after a regular shutdown.
-    pub async fn failure(&self) -> Option<String> {
+    pub(crate) async fn failure(&self) -> Option<String> {
         // This channel closes when openraft has stopped. Unlike the one with the error, it does not change with every entry.
         let mut server = self.raft.server_metrics();
         while server.changed().await.is_ok() {}

@@ -4,27 +4,27 @@
 use crate::raft::types::{LogId, Vote};
 
 /// The vote with which a node starts. It may have given any vote that another node knows.
-pub fn first_vote(mine: Option<Vote>, others: impl IntoIterator<Item = Vote>) -> Option<Vote> {
+pub(crate) fn first_vote(mine: Option<Vote>, others: impl IntoIterator<Item = Vote>) -> Option<Vote> {
     others.into_iter().map(Some).fold(mine, |known, vote| if vote > known { vote } else { known })
 }
 
 /// The last entry that any node knows to be committed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Known(Option<LogId>);
+pub(crate) struct Known(Option<LogId>);
 
 impl Known {
     /// Records entries that are committed.
-    pub fn note(&mut self, committed: impl IntoIterator<Item = LogId>) {
+    pub(crate) fn note(&mut self, committed: impl IntoIterator<Item = LogId>) {
         self.0 = committed.into_iter().max().max(self.0);
     }
 
     /// True if a node whose log ends with `last` may campaign, and may get this node's vote.
-    pub fn admits(self, last: Option<LogId>) -> bool {
+    pub(crate) fn admits(self, last: Option<LogId>) -> bool {
         self.0 <= last
     }
 
     /// The entry.
-    pub fn last(self) -> Option<LogId> {
+    pub(crate) fn last(self) -> Option<LogId> {
         self.0
     }
 }

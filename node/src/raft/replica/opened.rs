@@ -36,7 +36,7 @@ const RUNNING: &str = "running";
 
 /// Result of the comparisons of a disk with the archive and the other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Soundness {
+pub(crate) enum Soundness {
     /// Nothing speaks against it, but the blob store has not answered yet.
     Unchecked,
     /// It has the history of the cluster, or an earlier part of it.
@@ -46,7 +46,7 @@ pub enum Soundness {
 }
 
 /// The open log and state of a node. As soon as they are open, the node answers comparisons, but it does not vote yet.
-pub struct Opened {
+pub(crate) struct Opened {
     /// The data directory.
     pub dir: PathBuf,
     /// Identity of this node in the cluster.
@@ -75,7 +75,7 @@ pub struct Opened {
 
 impl Opened {
     /// Opens the log and the state in `dir`. Fails if one is damaged, if the log is missing, or if it lacks its last entries.
-    pub async fn open(dir: &Path, me: LocalNode, options: &Options) -> Result<(Self, StateMachine), Error> {
+    pub(crate) async fn open(dir: &Path, me: LocalNode, options: &Options) -> Result<(Self, StateMachine), Error> {
         let (log_dir, state_dir) = (dir.join("log"), dir.join("state"));
         let (log_options, state_options) = (options.log.clone(), options.state(state_dir.clone(), &me.cluster_id));
         let stores = options.threads.block(move || {
@@ -127,32 +127,32 @@ impl Opened {
     }
 
     /// About 1 MiB of the committed entries after an index. If they were purged, later ones.
-    pub async fn committed_after(&self, after: u64, threads: Threads) -> io::Result<Vec<wire::Entry>> {
+    pub(crate) async fn committed_after(&self, after: u64, threads: Threads) -> io::Result<Vec<wire::Entry>> {
         let mut log = self.log.clone();
         let committed = log.read_committed().await?.map_or(0, |id| id.index);
         threads.block(move || log.page(after.saturating_add(1), committed + 1)).await.map_err(io::Error::other)?
     }
 
     /// Records a call of another member.
-    pub fn note_caller(&self, node: u64) {
+    pub(crate) fn note_caller(&self, node: u64) {
         self.callers.lock().insert(node);
     }
 
     /// Records that Raft runs, or has stopped. After a failure, the next start only takes longer, or misses that it is a copy.
-    pub fn set_running(&self, runs: bool) {
+    pub(crate) fn set_running(&self, runs: bool) {
         let file = self.dir.join(RUNNING);
         _ = if runs { std::fs::write(file, b"") } else { std::fs::remove_file(file) };
     }
 
     /// True if a node has called that joined after those that this one knows.
-    pub fn was_called_by_newer(&self) -> bool {
+    pub(crate) fn was_called_by_newer(&self) -> bool {
         let is_newer =
             |id: &u64| self.membership.membership().get_node(id).is_none() && !was_removed(&self.membership, *id);
         self.callers.lock().iter().any(is_newer)
     }
 
     /// True if `node` has reached this process.
-    pub fn was_called_by(&self, node: u64) -> bool {
+    pub(crate) fn was_called_by(&self, node: u64) -> bool {
         self.callers.lock().contains(&node)
     }
 }

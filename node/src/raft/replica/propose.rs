@@ -48,7 +48,7 @@ const BATCHES_IN_FLIGHT_MAX: usize = 8;
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Proposes this node's changes.
-pub struct Proposer {
+pub(crate) struct Proposer {
     queue: mpsc::Sender<Change>,
     /// Has a permit for each byte.
     small: Gate,
@@ -60,7 +60,7 @@ pub struct Proposer {
 /// Limits large changes on the leader: it writes one at a time and then pauses for as long as the write took. This leaves half of
 /// the time for all other changes. Holds the end of the pause.
 #[derive(Default)]
-pub struct LargeTurn(tokio::sync::Mutex<Option<Instant>>);
+pub(crate) struct LargeTurn(tokio::sync::Mutex<Option<Instant>>);
 
 impl LargeTurn {
     async fn take<T>(&self, work: impl Future<Output = T>) -> T {
@@ -155,7 +155,7 @@ fn needs_own_batch(replica: &Replica, Change { operation, may_revoke, .. }: &Cha
 
 impl Proposer {
     /// Starts the task that forms batches on `runtime`.
-    pub fn start(replica: Arc<Replica>, tasks: &TaskTracker, runtime: &tokio::runtime::Handle) -> Self {
+    pub(crate) fn start(replica: Arc<Replica>, tasks: &TaskTracker, runtime: &tokio::runtime::Handle) -> Self {
         let (queue, changes) = mpsc::channel(4096);
         tasks.spawn_on(drive(replica.clone(), changes, tasks.clone(), runtime.clone()), runtime);
         Self {
@@ -167,7 +167,7 @@ impl Proposer {
     }
 
     /// See `MetadataStore::propose_for`.
-    pub async fn propose(
+    pub(crate) async fn propose(
         &self,
         request: Option<RequestInfo>,
         command: Command,

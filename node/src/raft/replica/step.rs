@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 
 /// Next step of a node whose log lacks archived entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Another node has the entries: follow it.
     Follow,
     /// Take the entries from the archive.
@@ -18,7 +18,7 @@ pub enum Step {
 
 /// Log of a member.
 #[derive(Clone, Copy, Debug)]
-pub struct Log {
+pub(crate) struct Log {
     /// Its node id.
     pub id: u64,
     /// Its last entry.
@@ -29,7 +29,7 @@ pub struct Log {
 
 /// Role of a member, according to its own log. This node may know only an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     /// It has not started Raft, so it can still complete its log.
     Waiting,
     /// It can become the leader.
@@ -40,7 +40,7 @@ pub enum Role {
 
 impl Log {
     /// The log of the node that gave `answer`.
-    pub fn of(id: u64, answer: &wire::CompareResponse) -> Self {
+    pub(crate) fn of(id: u64, answer: &wire::CompareResponse) -> Self {
         let role = match answer.role.as_str() {
             "" => Role::Waiting,
             "learner" => Role::Learner,
@@ -50,7 +50,7 @@ impl Log {
     }
 
     /// True if the node has this role, and may have the entry `end`.
-    pub fn has(&self, role: Role, end: LogId) -> bool {
+    pub(crate) fn has(&self, role: Role, end: LogId) -> bool {
         self.role == role && witness::reaches(self.last, end)
     }
 }
@@ -58,7 +58,7 @@ impl Log {
 /// Decides for node `me`, which lacks the archived entry `end`. `logs` are those of the members that answer, also of `me`.
 /// `are_enough` is true if the others need not be waited for. One node at a time completes its log, because it invents the secrets
 /// that the archive lacks. The entries may take its seat; then the next one does.
-pub fn step(me: u64, end: LogId, logs: &[Log], are_enough: bool) -> Step {
+pub(crate) fn step(me: u64, end: LogId, logs: &[Log], are_enough: bool) -> Step {
     let has_end = |role| logs.iter().any(|log| log.id != me && log.has(role, end));
     let best = logs.iter().filter(|log| log.role == Role::Waiting).max_by_key(|log| (log.last, Reverse(log.id)));
     match () {

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 const MISSED: u32 = 2;
 
 /// Campaigns whenever the leader's process has ended. Runs until the node stops.
-pub async fn watch(replica: Arc<Replica>) {
+pub(crate) async fn watch(replica: Arc<Replica>) {
     let watch = async {
         loop {
             sleep(replica.options.heartbeat / 2).await;

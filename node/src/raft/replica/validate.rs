@@ -11,7 +11,7 @@ use prost::Message as _;
 
 /// Checks an encoded `Operation` proposed by another node. Only the leader itself may propose some of the commands.
 /// Returns the time of the proposal.
-pub fn operation(bytes: &Bytes) -> Result<u64, String> {
+pub(crate) fn operation(bytes: &Bytes) -> Result<u64, String> {
     let operation = meta::Operation::decode(bytes.clone()).map_err(|error| format!("not an operation: {error}"))?;
     match kind(&operation)? {
         kind if kind.row().proposer == Proposer::Leader => Err("only the leader may propose this command".into()),
@@ -20,7 +20,7 @@ pub fn operation(bytes: &Bytes) -> Result<u64, String> {
 }
 
 /// Checks an encoded `Batch` sent by the leader.
-pub fn batch(bytes: &Bytes) -> Result<(), String> {
+pub(crate) fn batch(bytes: &Bytes) -> Result<(), String> {
     let batch = meta::Batch::decode(bytes.clone()).map_err(|error| format!("not a batch: {error}"))?;
     batch.operations.iter().try_for_each(|operation| check_level(kind(operation)?))
 }

@@ -38,9 +38,9 @@ pub trait Witness: Debug + Send + Sync {
 }
 
 /// The remedies for a node whose store belongs to a later cluster.
-pub const IF_REPLACED: [Remedy; 3] = [Remedy::Decide, Remedy::YieldStore, Remedy::TakeStore];
+pub(crate) const IF_REPLACED: [Remedy; 3] = [Remedy::Decide, Remedy::YieldStore, Remedy::TakeStore];
 /// The remedies for disks that the archive cannot continue.
-pub const IF_DIVERGED: [Remedy; 3] = [Remedy::Decide, Remedy::YieldStore, Remedy::KeepDisks];
+pub(crate) const IF_DIVERGED: [Remedy; 3] = [Remedy::Decide, Remedy::YieldStore, Remedy::KeepDisks];
 
 /// Reason why a node must not start Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub enum Objection {
 }
 
 /// Archived entries without secrets, in order and without gaps. They end after the first error.
-pub type Entries = BoxStream<'static, Result<wire::Entry, Unread>>;
+pub(crate) type Entries = BoxStream<'static, Result<wire::Entry, Unread>>;
 
 /// The archived history of a cluster.
 pub struct Testimony {

@@ -23,7 +23,7 @@ const SEEK_PAUSE: Duration = Duration::from_secs(2);
 /// Searches for members that do not answer, at the addresses in `cluster.peers` and in the membership. If the addresses of a
 /// majority have changed, no leader could be elected otherwise, and only a leader can update the membership. The search begins
 /// before this node votes, so that it can compare its log and vote with the others.
-pub async fn seek(host: Arc<Host>) {
+pub(crate) async fn seek(host: Arc<Host>) {
     if host.cluster.is_none() {
         return;
     }
@@ -61,7 +61,7 @@ fn silent(host: &Host) -> Option<BTreeMap<u64, NodeInfo>> {
 }
 
 /// Sends this node's address to the leader until the membership contains it. Ends early if the node stops.
-pub async fn announce(host: Arc<Host>, replica: Arc<Replica>) {
+pub(crate) async fn announce(host: Arc<Host>, replica: Arc<Replica>) {
     let (me, node_id) = (host.info(), replica.me.node_id);
     loop {
         let members = replica.raft.server_metrics().borrow_watched().committed_membership_config.clone();

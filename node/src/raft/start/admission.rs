@@ -53,7 +53,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const CONSULT_AGAIN: Duration = Duration::from_secs(2);
 
 /// Returns when this node may vote. Fails if a majority has a different history, or if the blob store is not that of this cluster.
-pub async fn pass(host: &Arc<Host>, opened: &Arc<Opened>) -> Result<Agreement, Error> {
+pub(crate) async fn pass(host: &Arc<Host>, opened: &Arc<Opened>) -> Result<Agreement, Error> {
     let mut check = Check {
         host,
         opened,
@@ -412,7 +412,7 @@ impl Check<'_> {
 }
 
 /// Advice if the log and the archive have different entries at `index`.
-pub fn diverged(index: u64) -> String {
+pub(crate) fn diverged(index: u64) -> String {
     format!(
         "the disks and the archive have different histories, from entry {index} or earlier. Both are kept: to continue with the \
          archive, run `flotillactl store yield` on every node; to continue with the disks, see docs/store-ownership.md"

@@ -47,7 +47,7 @@ const NO_MAJORITY: &str = "no quorum: the cluster has no leader that could admit
 
 /// Assigns this node its id and starts its replica. Returns when that is done or the node stops. A node with a damaged disk joins
 /// as a new node, if there is a cluster to join.
-pub async fn establish(host: Arc<Host>) -> Result<(), Error> {
+pub(crate) async fn establish(host: Arc<Host>) -> Result<(), Error> {
     match host.stopping.run_until_cancelled(conversion::upgrade(&host)).await {
         Some(upgraded) => upgraded?,
         None => return Ok(()),
@@ -339,7 +339,7 @@ async fn ask_promise(host: &Host, address: &str, request: wire::PromiseRequest) 
 }
 
 /// Writes the promise to be part of this list to disk and starts the replica with the id that the list gives this disk.
-pub async fn promise(host: &Arc<Host>, request: wire::PromiseRequest) -> Result<(), String> {
+pub(crate) async fn promise(host: &Arc<Host>, request: wire::PromiseRequest) -> Result<(), String> {
     let expected = host.cluster.as_ref().map(|cluster| cluster.bootstrap_expect);
     if request.cluster_name != host.cluster_name() {
         return Err(format!("cluster.name is {:?} here", host.cluster_name()));

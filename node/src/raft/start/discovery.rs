@@ -14,7 +14,7 @@ pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const POLL_SLOW: Duration = Duration::from_millis(500);
 
 /// Answer to a discovery request.
-pub fn describe(host: &Host) -> wire::DiscoverResponse {
+pub(crate) fn describe(host: &Host) -> wire::DiscoverResponse {
     let identity = host.identity.get();
     let replica = host.parts().map(|parts| &parts.replica);
     let member = identity.member.as_ref();
@@ -39,7 +39,7 @@ pub fn describe(host: &Host) -> wire::DiscoverResponse {
 }
 
 /// Sends a discovery request to the node at `address`. `None` if it does not answer or its cluster has another name.
-pub async fn ask(host: &Host, address: &str) -> Option<wire::DiscoverResponse> {
+pub(crate) async fn ask(host: &Host, address: &str) -> Option<wire::DiscoverResponse> {
     let me = host.info();
     let request = wire::DiscoverRequest {
         cluster_name: host.cluster_name().to_owned(),

@@ -44,7 +44,7 @@ const TOGETHER: Duration = Duration::from_millis(1);
 
 /// Pending work, and the time since which none of it has finished.
 #[derive(Default)]
-pub struct Progress(Mutex<Under>);
+pub(crate) struct Progress(Mutex<Under>);
 
 #[derive(Default)]
 struct Under {
@@ -56,11 +56,11 @@ struct Under {
 }
 
 /// One piece of work. It is finished when this value is dropped.
-pub struct Begun(Arc<Progress>);
+pub(crate) struct Begun(Arc<Progress>);
 
 impl Progress {
     /// Starts a piece of work.
-    pub fn begin(self: &Arc<Self>) -> Begun {
+    pub(crate) fn begin(self: &Arc<Self>) -> Begun {
         let mut under = self.0.lock();
         under.way += 1;
         under.since.get_or_insert_with(Instant::now);
@@ -68,12 +68,12 @@ impl Progress {
     }
 
     /// Time for which work has been pending without any of it finishing.
-    pub fn stalled(&self) -> Duration {
+    pub(crate) fn stalled(&self) -> Duration {
         self.0.lock().since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Time that a piece of work takes, without its wait for earlier ones.
-    pub fn delay(&self) -> Duration {
+    pub(crate) fn delay(&self) -> Duration {
         self.0.lock().delay.get()
     }
 }
@@ -101,7 +101,7 @@ enum Room {
 }
 
 /// A disk that is monitored.
-pub struct Disk {
+pub(crate) struct Disk {
     dir: PathBuf,
     looks: Arc<Progress>,
     room: AtomicU8,
@@ -124,7 +124,7 @@ pub struct Disk {
 impl Disk {
     /// Monitors the disk of `dir` until the last clone of the returned value is dropped. Without a thread of its own, it does not
     /// check the disk.
-    pub fn watch(dir: &Path, threads: Threads) -> io::Result<Arc<Self>> {
+    pub(crate) fn watch(dir: &Path, threads: Threads) -> io::Result<Arc<Self>> {
         let disk = Arc::new(Self {
             dir: dir.to_owned(),
             looks: Arc::default(),
@@ -147,35 +147,35 @@ impl Disk {
     }
 
     /// Time for which the current check has been waiting for the disk.
-    pub fn stalled(&self) -> Duration {
+    pub(crate) fn stalled(&self) -> Duration {
         self.looks.stalled()
     }
 
     /// True if there is no space for new data.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.room.load(Ordering::Relaxed) == Room::Full as u8
     }
 
     /// True if there is no space for entries from the leader either. This node then falls behind. `overlay_bytes` are the changes
     /// that the next checkpoints must still write.
-    pub fn is_spent(&self, overlay_bytes: u64) -> bool {
+    pub(crate) fn is_spent(&self, overlay_bytes: u64) -> bool {
         let is_state_spent = page_bytes(overlay_bytes + IN_FLIGHT) >= self.state_room.load(Ordering::Relaxed);
         self.is_full() && (self.is_log_spent.load(Ordering::Relaxed) || is_state_spent)
     }
 
     /// Lets the next check reserve space for this many bytes of changes, in case the disk fills up before they are written.
-    pub fn note_overlay_bytes(&self, bytes: u64) {
+    pub(crate) fn note_overlay_bytes(&self, bytes: u64) {
         self.overlay_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// True if a spent disk can still take an entry of this size in bytes, which then counts as taken.
-    pub fn overdraw(&self, bytes: u64) -> bool {
+    pub(crate) fn overdraw(&self, bytes: u64) -> bool {
         let add = |taken: u64| Some(taken + bytes).filter(|sum| *sum <= OVERDRAFT);
         self.overdrawn.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 
     /// Free space and size in bytes; 0 if they are unknown.
-    pub fn space(&self) -> (u64, u64) {
+    pub(crate) fn space(&self) -> (u64, u64) {
         (self.free.load(Ordering::Relaxed), self.size.load(Ordering::Relaxed))
     }
 

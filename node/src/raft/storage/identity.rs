@@ -18,14 +18,14 @@ use std::{
 };
 
 /// Format of the data directories that this version writes.
-pub const FORMAT: u32 = 3;
+pub(crate) const FORMAT: u32 = 3;
 pub(crate) const FILES: [&str; 2] = ["identity.json", "identity-copy.json"];
 /// Start of a file. It is followed by a CRC-32 in hex, `",`, and the rest of the file, which the CRC-32 covers.
 const HEAD: &str = "{\n  \"crc32\": \"";
 
 /// Content of the identity files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// Number of changes so far.
     revision: u64,
     /// Format of the data directory: [`FORMAT`], or 1 until it is converted.
@@ -49,7 +49,7 @@ impl Identity {
 
 /// Membership in a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
+pub(crate) struct Member {
     /// Id of the cluster.
     pub cluster_id: String,
     /// Node id that this disk votes with.
@@ -60,7 +60,7 @@ pub struct Member {
 
 /// The only list of first voters that this disk has agreed to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Promise {
+pub(crate) struct Promise {
     /// Id of the planned cluster.
     pub cluster_id: String,
     /// All its first voters; the one with the lowest id initializes it.
@@ -69,13 +69,13 @@ pub struct Promise {
 
 impl Promise {
     /// Node id of `disk` in the list.
-    pub fn node_of(&self, disk: DiskId) -> Option<u64> {
+    pub(crate) fn node_of(&self, disk: DiskId) -> Option<u64> {
         self.nodes.iter().find(|(_, info)| info.disk_id == disk).map(|(id, _)| *id)
     }
 }
 
 /// The identity files and the lock on their directory.
-pub struct IdentityFile {
+pub(crate) struct IdentityFile {
     dir: PathBuf,
     _lock: File,
     current: Mutex<Identity>,
@@ -115,13 +115,13 @@ struct StoredNode {
 impl IdentityFile {
     /// Locks `dir` and reads its identity. A directory without one gets a new disk id. A damaged identity is not changed: see
     /// [`IdentityFile::damage`]. Fails for every other format than [`FORMAT`].
-    pub fn open(dir: &Path) -> Result<Self, Error> {
+    pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
         let file = Self::open_or_format_1(dir)?;
         if file.get().format == FORMAT { Ok(file) } else { Err(Error::Unconverted(dir.to_owned())) }
     }
 
     /// Like [`IdentityFile::open`], but also opens a directory of format 1, without changing it.
-    pub fn open_or_format_1(dir: &Path) -> Result<Self, Error> {
+    pub(crate) fn open_or_format_1(dir: &Path) -> Result<Self, Error> {
         let failed = |error| Error::Unusable(dir.to_owned(), error);
         make_dir(dir).map_err(failed)?;
         let lock = lock(dir)?;
@@ -168,21 +168,21 @@ impl IdentityFile {
     }
 
     /// Damage to the identity, if neither file is usable. The node must then start over as a new node, or not start.
-    pub fn damage(&self) -> Option<Error> {
+    pub(crate) fn damage(&self) -> Option<Error> {
         let damage = self.damage.lock().clone();
         damage.map(|reason| Error::damaged(self.dir.join(FILES[0]), reason))
     }
 
     /// Moves the log, the state and the identity to the folder `damaged`, whose old content is deleted, and creates a new
     /// identity. Log and state must be closed. Blocks on the disk. Callers must not run concurrently.
-    pub fn start_over(&self) -> io::Result<()> {
+    pub(crate) fn start_over(&self) -> io::Result<()> {
         let aside = self.dir.join("damaged");
         if_exists(fs::remove_dir_all(&aside))?;
         self.move_to(&aside)
     }
 
     /// Like [`IdentityFile::start_over`], with the folder `aside`. Files that it has already are kept.
-    pub fn move_to(&self, aside: &Path) -> io::Result<()> {
+    pub(crate) fn move_to(&self, aside: &Path) -> io::Result<()> {
         make_dir(aside)?;
         // Move the identity last: until then, the next start finds the damage again.
         for name in ["log", "state"].into_iter().chain(FILES) {
@@ -203,12 +203,12 @@ impl IdentityFile {
     }
 
     /// Current identity.
-    pub fn get(&self) -> Identity {
+    pub(crate) fn get(&self) -> Identity {
         self.current.lock().clone()
     }
 
     /// Writes and syncs a new identity. Blocks on the disk. Callers must not run concurrently (see `bootstrap`).
-    pub fn set(&self, member: Option<Member>, promise: Option<Promise>) -> io::Result<()> {
+    pub(crate) fn set(&self, member: Option<Member>, promise: Option<Promise>) -> io::Result<()> {
         let Identity { revision, disk_id, .. } = self.get();
         let identity = Identity { revision: revision + 1, format: FORMAT, disk_id, member, promise };
         write(&self.dir, &identity)?;

@@ -14,14 +14,14 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 /// Longest time to wait for a condition on a loaded machine.
-pub const WAIT_MAX: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(30);
 
-pub fn soon() -> Instant {
+pub(crate) fn soon() -> Instant {
     Instant::now() + WAIT_MAX
 }
 
 /// Nodes that keep their addresses when they restart. Some of them may be stopped.
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub dir: TempDir,
     pub addresses: Vec<String>,
     pub stores: Vec<Option<Arc<RaftStore>>>,
@@ -36,7 +36,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// `count` nodes, none running.
-    pub fn new(count: usize) -> Self {
+    pub(crate) fn new(count: usize) -> Self {
         let addresses = (0..count).map(|_| crate::ports::address()).collect();
         let (dir, stores) = (tempfile::tempdir().unwrap(), (0..count).map(|_| None).collect());
         let options = Options { tick: Duration::from_millis(200), ..Options::default() };
@@ -53,20 +53,20 @@ impl Cluster {
     }
 
     /// Adds a node with an address of its own, not running. Returns its number.
-    pub fn add(&mut self) -> usize {
+    pub(crate) fn add(&mut self) -> usize {
         self.addresses.push(crate::ports::address());
         self.stores.push(None);
         self.stores.len() - 1
     }
 
     /// `count` nodes that have formed a cluster.
-    pub async fn started(count: usize) -> Self {
+    pub(crate) async fn started(count: usize) -> Self {
         let mut cluster = Self::new(count);
         cluster.start_all().await;
         cluster
     }
 
-    pub async fn start_all(&mut self) {
+    pub(crate) async fn start_all(&mut self) {
         for node in 0..self.addresses.len() {
             self.start(node).await;
         }
@@ -78,11 +78,11 @@ impl Cluster {
         }
     }
 
-    pub fn data_dir(&self, node: usize) -> PathBuf {
+    pub(crate) fn data_dir(&self, node: usize) -> PathBuf {
         self.dir.path().join(format!("node-{node}"))
     }
 
-    pub fn config(&self, node: usize) -> config::Config {
+    pub(crate) fn config(&self, node: usize) -> config::Config {
         let cluster = config::Cluster {
             strict_tags: false,
             voters: None,
@@ -101,37 +101,37 @@ impl Cluster {
         config_of(self.data_dir(node), Some(cluster))
     }
 
-    pub async fn start(&mut self, node: usize) {
+    pub(crate) async fn start(&mut self, node: usize) {
         let config = self.config(node);
         self.stores[node] = Some(start_from(&config, self.options.clone(), self.sources.clone()).await);
     }
 
-    pub fn store(&self, node: usize) -> &Arc<RaftStore> {
+    pub(crate) fn store(&self, node: usize) -> &Arc<RaftStore> {
         self.stores[node].as_ref().expect("the node runs")
     }
 
     /// Stops a node cleanly.
-    pub async fn stop(&mut self, node: usize) {
+    pub(crate) async fn stop(&mut self, node: usize) {
         let store = self.stores[node].take().expect("the node runs");
         store.shutdown().await;
     }
 
     /// Stops a node without handing over leadership. This is the closest to `kill -9` within one process.
-    pub async fn kill(&mut self, node: usize) {
+    pub(crate) async fn kill(&mut self, node: usize) {
         let store = self.stores[node].take().expect("the node runs");
         cut(&store).await;
     }
 
-    pub async fn wipe(&mut self, node: usize) {
+    pub(crate) async fn wipe(&mut self, node: usize) {
         std::fs::remove_dir_all(self.data_dir(node)).unwrap();
     }
 
-    pub fn running(&self) -> Vec<usize> {
+    pub(crate) fn running(&self) -> Vec<usize> {
         (0..self.stores.len()).filter(|node| self.stores[*node].is_some()).collect()
     }
 
     /// Waits for a leader with a quorum and returns its number.
-    pub async fn leader(&self) -> usize {
+    pub(crate) async fn leader(&self) -> usize {
         until("a leader", || {
             self.running().into_iter().find(|node| {
                 let store = self.store(*node);
@@ -142,7 +142,7 @@ impl Cluster {
     }
 
     /// Waits until all running nodes have applied the same entries, and asserts that all their records are the same.
-    pub async fn assert_same_state(&self) {
+    pub(crate) async fn assert_same_state(&self) {
         let deadline = soon();
         loop {
             let mut hashes = Vec::new();
@@ -160,25 +160,25 @@ impl Cluster {
 }
 
 /// Ends a store without a clean stop. Waits for the thread of its state, which would otherwise outlive it in this process.
-pub async fn cut(store: &RaftStore) {
+pub(crate) async fn cut(store: &RaftStore) {
     store.end_runtime().await;
     if let Some(parts) = store.host.parts() {
         parts.replica.state.shutdown().await.unwrap();
     }
 }
 
-pub fn config_of(data_dir: PathBuf, cluster: Option<config::Cluster>) -> config::Config {
+pub(crate) fn config_of(data_dir: PathBuf, cluster: Option<config::Cluster>) -> config::Config {
     let text = serde_json::json!({"storage": {"filesystem": {"rootdirectory": data_dir}, "delete": {"enabled": true}}});
     let config::Loaded { config, .. } = config::from_yaml(&text.to_string(), []).unwrap();
     config::Config { cluster, data_dir, ..config }
 }
 
-pub async fn start(config: &config::Config, options: Options) -> Arc<RaftStore> {
+pub(crate) async fn start(config: &config::Config, options: Options) -> Arc<RaftStore> {
     start_from(config, options, Sources::default()).await
 }
 
 /// Starts a store. Waits if a previous one, which is still stopping, holds the lock or the port.
-pub async fn start_from(config: &config::Config, options: Options, sources: Sources) -> Arc<RaftStore> {
+pub(crate) async fn start_from(config: &config::Config, options: Options, sources: Sources) -> Arc<RaftStore> {
     let deadline = soon();
     loop {
         match RaftStore::start(config, &Lifecycle::new(), &mut Registry::default(), options.clone(), sources.clone())
@@ -194,7 +194,7 @@ pub async fn start_from(config: &config::Config, options: Options, sources: Sour
 }
 
 /// Polls until `condition` returns a value.
-pub async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
+pub(crate) async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
     let deadline = soon();
     loop {
         if let Some(found) = condition() {
@@ -206,7 +206,7 @@ pub async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T
 }
 
 /// Command that opens an upload session, the simplest change that leaves a record.
-pub fn open_session(id: u64) -> Command {
+pub(crate) fn open_session(id: u64) -> Command {
     let mut session_id = [0; 16];
     session_id[..8].copy_from_slice(&id.to_be_bytes());
     Command::OpenSession(meta::OpenSession {
@@ -218,7 +218,7 @@ pub fn open_session(id: u64) -> Command {
     })
 }
 
-pub async fn write(store: &RaftStore, id: u64) {
+pub(crate) async fn write(store: &RaftStore, id: u64) {
     match store.propose(open_session(id), soon()).await {
         Ok(Outcome::SessionOpened(_)) => {}
         other => panic!("{other:?}"),
@@ -226,12 +226,12 @@ pub async fn write(store: &RaftStore, id: u64) {
 }
 
 /// True if the session is in this node's state.
-pub fn holds(store: &RaftStore, id: u64) -> bool {
+pub(crate) fn holds(store: &RaftStore, id: u64) -> bool {
     let mut session_id = [0; 16];
     session_id[..8].copy_from_slice(&id.to_be_bytes());
     store.view().unwrap().session(&session_id).unwrap().is_some()
 }
 
-pub fn is_no_quorum<T>(result: &Result<T, Error>) -> bool {
+pub(crate) fn is_no_quorum<T>(result: &Result<T, Error>) -> bool {
     matches!(result, Err(Error::NoQuorum(_)))
 }

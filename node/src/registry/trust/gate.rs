@@ -42,7 +42,7 @@ pub(super) struct Latest {
 
 /// A rule that an image does not pass.
 #[derive(Debug)]
-pub struct Objection {
+pub(crate) struct Objection {
     /// Its verdict. The outcome is that for callers who are not exempt.
     pub ruling: Ruling,
     /// True if the caller may not pull the image.

@@ -28,7 +28,7 @@ mod scans;
 mod signers;
 mod survey;
 
-pub use gate::Objection;
+pub(crate) use gate::Objection;
 
 use super::Registry;
 use report_cache::ReportCache;

@@ -21,7 +21,7 @@ use std::{
 use tokio::{task::spawn_blocking, time::Instant};
 
 /// Result of a drill.
-pub struct Drill {
+pub(crate) struct Drill {
     /// The last moment that was restored.
     pub reached: Point,
     /// SHA-256 of the state.

@@ -15,7 +15,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
 /// Worker that deletes old parts of the archive, and the archives of earlier clusters that are no longer needed.
-pub struct Expiry {
+pub(crate) struct Expiry {
     archiver: Arc<Archiver>,
     /// Archives that have been deleted since the start.
     gone: BTreeSet<Place>,
@@ -70,7 +70,7 @@ impl Worker for Expiry {
 
 impl Expiry {
     /// Worker for the archive of `archiver`.
-    pub fn new(archiver: Arc<Archiver>) -> Self {
+    pub(crate) fn new(archiver: Arc<Archiver>) -> Self {
         Self { archiver, gone: BTreeSet::new() }
     }
 

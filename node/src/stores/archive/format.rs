@@ -26,7 +26,7 @@ const VERSION: &[u8] = b"flotilla archive 1\n";
 /// Start of the first line in every version.
 const ANY_VERSION: &[u8] = b"flotilla archive ";
 /// Size in bytes at which an object is complete.
-pub const OBJECT_BYTES: usize = 2 << 20;
+pub(crate) const OBJECT_BYTES: usize = 2 << 20;
 /// Size in bytes of the pieces of a new object. Each can be freed as soon as it is written.
 const PIECE_BYTES: usize = 256 << 10;
 /// Number of log indexes for each folder. A directory store reads whole folders.
@@ -34,7 +34,7 @@ const FOLDER_INDEXES: u64 = 10_000;
 
 /// Cluster and incarnation that an archive belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub(crate) struct Place {
     /// Id of the cluster.
     pub cluster_id: String,
     /// Incarnation of the cluster's blob store.
@@ -43,23 +43,23 @@ pub struct Place {
 
 impl Place {
     /// Prefix of all objects of this archive.
-    pub fn prefix(&self) -> String {
+    pub(crate) fn prefix(&self) -> String {
         format!("{}{}/{}/", Key::ARCHIVE, self.cluster_id, self.incarnation)
     }
 
     /// Place of an object of any archive.
-    pub fn of(key: &str) -> Option<Self> {
+    pub(crate) fn of(key: &str) -> Option<Self> {
         let mut parts = key.strip_prefix(Key::ARCHIVE)?.split('/').map(str::to_owned);
         Some(Self { cluster_id: parts.next()?, incarnation: parts.next()? })
     }
 
     /// Prefix of the objects with log entries.
-    pub fn logs(&self) -> String {
+    pub(crate) fn logs(&self) -> String {
         format!("{}log/", self.prefix())
     }
 
     /// Prefix of the snapshots.
-    pub fn snapshots(&self) -> String {
+    pub(crate) fn snapshots(&self) -> String {
         format!("{}snapshot/", self.prefix())
     }
 
@@ -79,7 +79,7 @@ impl Place {
     }
 
     /// Text that sorts after all objects whose last entry is `index` or an earlier one, and before all others.
-    pub fn logs_after(&self, index: u64) -> String {
+    pub(crate) fn logs_after(&self, index: u64) -> String {
         // The character after the index is `-` in names, which sorts before the dot.
         format!("{}{:016}/{index:020}.", self.logs(), index / FOLDER_INDEXES)
     }
@@ -87,7 +87,7 @@ impl Place {
 
 /// Name of an object with log entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogName {
+pub(crate) struct LogName {
     /// Index of the first entry.
     pub first: u64,
     /// Index of the last entry.
@@ -100,7 +100,7 @@ pub struct LogName {
 
 impl LogName {
     /// Key of a new object.
-    pub fn key(&self, place: &Place, sha256: &str) -> Result<Key, KeyError> {
+    pub(crate) fn key(&self, place: &Place, sha256: &str) -> Result<Key, KeyError> {
         let Self { first, last, term_before, wall_ms } = self;
         let (logs, folder, random) = (place.logs(), last / FOLDER_INDEXES, random());
         let name = format!("{last:020}-{first:020}-{term_before}-{wall_ms}-{sha256}-{random}");
@@ -108,7 +108,7 @@ impl LogName {
     }
 
     /// Parses the key of an object under [`Place::logs`].
-    pub fn parse(key: &str) -> Option<Self> {
+    pub(crate) fn parse(key: &str) -> Option<Self> {
         let [last, first, term_before, wall_ms] = numbers(key.rsplit('/').next()?)?;
         (first <= last && last < u64::MAX).then_some(Self { first, last, term_before, wall_ms })
     }
@@ -116,7 +116,7 @@ impl LogName {
 
 /// Name of a snapshot: the folder of its parts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SnapshotName {
+pub(crate) struct SnapshotName {
     /// Index of the last entry that the state contains.
     pub index: u64,
     /// Term of this entry.
@@ -131,12 +131,12 @@ pub struct SnapshotName {
 
 impl SnapshotName {
     /// Name of a new snapshot.
-    pub fn new(index: u64, term: u64, mono_ms: u64, wall_ms: u64) -> Self {
+    pub(crate) fn new(index: u64, term: u64, mono_ms: u64, wall_ms: u64) -> Self {
         Self { index, term, mono_ms, wall_ms, random: random() }
     }
 
     /// Key of a new object for part `number`.
-    pub fn key(&self, place: &Place, number: u32, is_last: bool, sha256: &str) -> Result<Key, KeyError> {
+    pub(crate) fn key(&self, place: &Place, number: u32, is_last: bool, sha256: &str) -> Result<Key, KeyError> {
         let Self { index, term, mono_ms, wall_ms, random: id } = self;
         let folder = format!("{}{index:020}-{term}-{mono_ms}-{wall_ms}-{id}", place.snapshots());
         let (kind, random) = (if is_last { "last" } else { "part" }, random());
@@ -144,7 +144,7 @@ impl SnapshotName {
     }
 
     /// Parses the key of an object under [`Place::snapshots`]: the snapshot, the number of the part, and true for the last part.
-    pub fn parse(key: &str) -> Option<(Self, u32, bool)> {
+    pub(crate) fn parse(key: &str) -> Option<(Self, u32, bool)> {
         let mut path = key.rsplit('/');
         let (part, folder) = (path.next()?, path.next()?);
         let [index, term, mono_ms, wall_ms] = numbers(folder)?;
@@ -168,7 +168,7 @@ fn random() -> String {
 
 /// An object of the archive, as listed by the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Object {
+pub(crate) struct Object {
     /// Its key.
     pub key: Key,
     /// Length in bytes.
@@ -177,13 +177,13 @@ pub struct Object {
 
 impl Object {
     /// `None` if this version writes no such keys.
-    pub fn new(listed: &Listed) -> Option<Self> {
+    pub(crate) fn new(listed: &Listed) -> Option<Self> {
         Some(Self { key: Key::archived(&listed.key).ok()?, length: listed.length })
     }
 }
 
 /// Content of a new object, collected in pieces.
-pub struct Content {
+pub(crate) struct Content {
     pieces: Vec<Bytes>,
     open: Vec<u8>,
     sum: Hasher,
@@ -199,7 +199,7 @@ impl Default for Content {
 
 impl Content {
     /// Appends a message.
-    pub fn push(&mut self, message: &impl Message) {
+    pub(crate) fn push(&mut self, message: &impl Message) {
         let message = message.encode_length_delimited_to_vec();
         self.length += message.len();
         self.open.extend_from_slice(&message);
@@ -209,7 +209,7 @@ impl Content {
     }
 
     /// The bytes in order, and their SHA-256.
-    pub fn finish(mut self) -> (Vec<Bytes>, String) {
+    pub(crate) fn finish(mut self) -> (Vec<Bytes>, String) {
         self.close_piece();
         (self.pieces, self.sum.finish().hex())
     }
@@ -222,7 +222,7 @@ impl Content {
 
 /// Reason why the content of an object cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unusable {
+pub(crate) enum Unusable {
     /// It differs from what was written.
     #[error("it is damaged")]
     Damaged,
@@ -232,7 +232,7 @@ pub enum Unusable {
 }
 
 /// Encoded messages of an object. They share its memory. The name of the object contains the checksum of `content`.
-pub fn messages(key: &Key, content: &Bytes) -> Result<Vec<Bytes>, Unusable> {
+pub(crate) fn messages(key: &Key, content: &Bytes) -> Result<Vec<Bytes>, Unusable> {
     let sum = key.as_str().rsplit('-').nth(1);
     if sum != Some(Digest::of(Algorithm::Sha256, content).hex().as_str()) {
         return Err(Unusable::Damaged);

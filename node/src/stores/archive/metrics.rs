@@ -5,7 +5,7 @@ use prometheus_client::{
 
 /// Metrics of the archive, `flotilla_backup_*`. Clones share the values.
 #[derive(Clone, Debug, Default)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     pub(super) complete: Gauge<i64>,
     pub(super) snapshot: Gauge<i64>,
     pub(super) failures: Counter,
@@ -14,7 +14,7 @@ pub struct Metrics {
 
 impl Metrics {
     /// Registers the metrics with `registry`.
-    pub fn register(registry: &mut Registry) -> Self {
+    pub(crate) fn register(registry: &mut Registry) -> Self {
         let all = Self::default();
         let room = registry.sub_registry_with_prefix("flotilla_backup");
         let help = "Last time at which this node, as the leader, had backed up every change, in Unix seconds";

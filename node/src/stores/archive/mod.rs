@@ -13,24 +13,24 @@ mod archiver;
 pub(crate) mod check;
 pub(crate) mod drill;
 mod expiry;
-pub mod format;
+pub(crate) mod format;
 pub(crate) mod history;
 pub(crate) mod last_drill;
 pub(crate) mod lineage;
 pub(crate) mod log;
 mod metrics;
 pub(crate) mod progress;
-pub mod read;
+pub(crate) mod read;
 pub(crate) mod restore;
 mod status;
 #[cfg(test)]
 mod tests;
 pub(crate) mod write;
 
-pub use archiver::Archiver;
+pub(crate) use archiver::Archiver;
 pub(crate) use archiver::{Destination, Held, Lag};
-pub use metrics::Metrics;
-pub use status::status;
+pub(crate) use metrics::Metrics;
+pub(crate) use status::status;
 
 use crate::{config::Config, problems::kinds, raft::RaftStore, stores::roles::Stores, workers::Supervisor};
 use archiver::{IDLE, Snapshots};
@@ -56,7 +56,7 @@ pub(crate) fn open(
 }
 
 /// Starts all tasks of the archive. The one in `services` runs until [`Archiver::close`].
-pub fn run(archiver: &Arc<Archiver>, services: &mut JoinSet<()>, supervisor: &Supervisor) {
+pub(crate) fn run(archiver: &Arc<Archiver>, services: &mut JoinSet<()>, supervisor: &Supervisor) {
     services.spawn(archiver.clone().run());
     // Weak, because Raft has the list of problems, and the archiver uses Raft.
     let weak = Arc::downgrade(archiver);

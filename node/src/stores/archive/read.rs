@@ -24,7 +24,7 @@ const FUTURE_MS: u64 = 10 * 60_000;
 
 /// Errors of reading an archive.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// The store cannot be read.
     #[error("cannot read the archive")]
     Store(#[from] blobstore::Error),
@@ -75,7 +75,7 @@ pub enum Error {
 
 /// A moment in the history of a cluster. The index decides; the time is that of the proposing nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Point {
+pub(crate) struct Point {
     /// Index of the last log entry.
     pub index: u64,
     /// Latest time of a proposal up to this entry, in Unix milliseconds.
@@ -97,7 +97,7 @@ impl fmt::Display for Point {
 
 /// The moment to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moment {
+pub(crate) enum Moment {
     /// The last one.
     Newest,
     /// After the entry with this index.
@@ -108,7 +108,7 @@ pub enum Moment {
 
 impl Moment {
     /// True if the history up to this moment contains `point`.
-    pub fn includes(self, point: Point) -> bool {
+    pub(crate) fn includes(self, point: Point) -> bool {
         match self {
             Self::Newest => true,
             Self::Index(index) => point.index <= index,
@@ -120,7 +120,7 @@ impl Moment {
 /// Moments that can be restored without a gap. The archive also has moments before the window of the backup (`backup.window`), for
 /// which blobs may be missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
+pub(crate) struct Span {
     /// The first moment.
     pub from: Point,
     /// The last moment.
@@ -129,7 +129,7 @@ pub struct Span {
 
 /// Archive of one incarnation of a cluster.
 #[derive(Clone)]
-pub struct Archive {
+pub(crate) struct Archive {
     pub(super) store: Arc<dyn BlobStore>,
     /// Cluster and incarnation.
     pub place: Place,
@@ -139,7 +139,7 @@ pub struct Archive {
 
 /// A log entry.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Entry {
+pub(crate) struct Entry {
     /// Its index, and the latest time so far.
     pub point: Point,
     /// The entry as in the log. Secrets are overwritten with zeros.
@@ -148,7 +148,7 @@ pub struct Entry {
 
 impl Archive {
     /// The archives of all clusters and incarnations in `store`. The one with the newest entry is the last.
-    pub async fn list(store: &Arc<dyn BlobStore>) -> Result<Vec<Self>, Error> {
+    pub(crate) async fn list(store: &Arc<dyn BlobStore>) -> Result<Vec<Self>, Error> {
         let mut archives = Vec::new();
         for place in places(&**store).await? {
             let archive = Self::open(store, place).await?;
@@ -159,7 +159,7 @@ impl Archive {
     }
 
     /// The archive of `place`, which may be empty.
-    pub async fn open(store: &Arc<dyn BlobStore>, place: Place) -> Result<Self, Error> {
+    pub(crate) async fn open(store: &Arc<dyn BlobStore>, place: Place) -> Result<Self, Error> {
         let mut found: BTreeMap<SnapshotName, (BTreeMap<u32, Object>, Option<u32>)> = BTreeMap::new();
         each(&**store, &place.snapshots(), None, |listed| {
             let name = SnapshotName::parse(&listed.key);
@@ -178,7 +178,7 @@ impl Archive {
     }
 
     /// The last moment that can be restored; `None` if there is no complete snapshot.
-    pub async fn newest(&self) -> Result<Option<Point>, Error> {
+    pub(crate) async fn newest(&self) -> Result<Option<Point>, Error> {
         let Some(snapshot) = self.snapshots.last().map(Snapshot::point) else { return Ok(None) };
         let mut log = Ranges::default();
         self.each_log(snapshot.index, |name, _| log.add(&name)).await?;
@@ -193,7 +193,7 @@ impl Archive {
     }
 
     /// The last archived entry, even if it cannot be restored. Parts of its id that cannot be read are 0. `None` if there is none.
-    pub async fn end(&self) -> Result<Option<wire::LogId>, Error> {
+    pub(crate) async fn end(&self) -> Result<Option<wire::LogId>, Error> {
         let snapshot =
             self.snapshots.last().map(|last| wire::LogId { term: last.name.term, node_id: 0, index: last.name.index });
         let mut newest = None;
@@ -208,7 +208,7 @@ impl Archive {
     }
 
     /// All moments that can be restored, oldest first. Between two spans there is a hole. Lists the whole archive.
-    pub async fn spans(&self) -> Result<Vec<Span>, Error> {
+    pub(crate) async fn spans(&self) -> Result<Vec<Span>, Error> {
         let Some(first) = self.snapshots.first() else { return Ok(Vec::new()) };
         let mut log = Ranges::default();
         self.each_log(first.point().index, |name, _| log.add(&name)).await?;
@@ -223,12 +223,12 @@ impl Archive {
 
     /// The newest complete snapshot that `moment` includes.
     #[cfg(test)]
-    pub fn snapshot_before(&self, moment: Moment) -> Option<&Snapshot> {
+    pub(crate) fn snapshot_before(&self, moment: Moment) -> Option<&Snapshot> {
         self.snapshots.iter().rev().find(|snapshot| moment.includes(snapshot.point()))
     }
 
     /// The log entries after the one with index `after`, in order and without gaps. Ends after the first error.
-    pub fn entries(&self, after: u64) -> BoxStream<'static, Result<Entry, Error>> {
+    pub(crate) fn entries(&self, after: u64) -> BoxStream<'static, Result<Entry, Error>> {
         let archive = self.clone();
         let objects = async move {
             let mut objects = Vec::new();
@@ -266,7 +266,7 @@ impl Archive {
 
 /// A complete snapshot of the state.
 #[derive(Clone)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     store: Arc<dyn BlobStore>,
     /// Index, term and times of the state.
     pub name: SnapshotName,
@@ -277,7 +277,7 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// The moment of the state.
-    pub fn point(&self) -> Point {
+    pub(crate) fn point(&self) -> Point {
         Point { index: self.name.index, wall_ms: self.name.wall_ms }
     }
 
@@ -294,13 +294,13 @@ impl Snapshot {
     }
 
     /// Total length of its objects in bytes.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.parts.values().map(|part| part.length).sum()
     }
 
     /// Header, frames and footer, as nodes send them to each other. Only the objects are checked here; `raft::storage::snapshot::Staging`
     /// checks the content. Ends after the first error. Reports each part that it begins to `progress`.
-    pub fn chunks(&self, progress: Progress) -> BoxStream<'static, Result<wire::SnapshotChunk, Error>> {
+    pub(crate) fn chunks(&self, progress: Progress) -> BoxStream<'static, Result<wire::SnapshotChunk, Error>> {
         let Self { store, name, parts, last } = self.clone();
         let read = move |number: u32| {
             progress.set("loading the snapshot", Done::Items(number.into(), u64::from(last) + 1, "part"));

@@ -42,9 +42,9 @@ use tokio::{sync::mpsc, task::spawn_blocking};
 use tokio_util::sync::CancellationToken;
 
 /// Reason for which collection deletes nothing after a restore by an operator.
-pub const HOLD: &str = "restored: check the images, then run `flotillactl gc resume`";
+pub(crate) const HOLD: &str = "restored: check the images, then run `flotillactl gc resume`";
 /// Advice after a loss of the last changes, which may have revoked something.
-pub const CHECK_ACCESS: &str =
+pub(crate) const CHECK_ACCESS: &str =
     "Run `flotillactl policy get` and `robot list`: a rule or a robot that you removed last may be back";
 /// Size of the log entries that are applied in one step, in bytes.
 const BATCH_BYTES: usize = 8 << 20;
@@ -76,7 +76,7 @@ impl End {
 }
 
 /// Archive and moment to restore.
-pub struct Source {
+pub(crate) struct Source {
     /// The archive.
     pub archive: Archive,
     /// If `archive` is in the second store, the one in the first. The old cluster may still add entries to that.
@@ -91,7 +91,7 @@ pub struct Source {
 }
 
 /// Restored metadata.
-pub struct Loaded {
+pub(crate) struct Loaded {
     /// The state.
     pub state: Restored,
     /// The last moment that it contains.
@@ -114,7 +114,11 @@ impl Source {
 
     /// Finds `moment` in the history of the cluster at `place`. This history may begin in the archives of earlier clusters. `None`
     /// if it does not contain the moment.
-    pub async fn find(store: &Arc<dyn BlobStore>, mut place: Place, moment: Moment) -> anyhow::Result<Option<Self>> {
+    pub(crate) async fn find(
+        store: &Arc<dyn BlobStore>,
+        mut place: Place,
+        moment: Moment,
+    ) -> anyhow::Result<Option<Self>> {
         let mut end = End { moment, last: None };
         loop {
             let archive = Archive::open(store, place).await?;
@@ -138,7 +142,7 @@ impl Source {
     }
 
     /// Shows the progress on standard error.
-    pub async fn shown(self) -> Self {
+    pub(crate) async fn shown(self) -> Self {
         // If the listing fails, so does the restore, which then says why.
         let last = self.archive.spans().await.ok().and_then(|spans| Some(spans.last()?.to.index));
         let wanted = if let Moment::Index(index) = self.end.moment { Some(index) } else { None };
@@ -157,7 +161,7 @@ impl Source {
     }
 
     /// Restores the metadata in the data directory `dir`, which stays empty otherwise.
-    pub async fn load(&self, dir: &Path) -> anyhow::Result<Loaded> {
+    pub(crate) async fn load(&self, dir: &Path) -> anyhow::Result<Loaded> {
         let mut damage = Vec::new();
         for snapshot in self.archive.snapshots.iter().rev().filter(|snapshot| self.end.includes(snapshot.point())) {
             match load(dir, snapshot, &self.progress).await {
@@ -174,7 +178,7 @@ impl Source {
     }
 
     /// Applies the log entries after `loaded`, up to the moment to restore.
-    pub async fn advance(&self, loaded: Loaded) -> anyhow::Result<Loaded> {
+    pub(crate) async fn advance(&self, loaded: Loaded) -> anyhow::Result<Loaded> {
         let loaded = self.advance_in(&self.archive, loaded).await?;
         match &self.in_first_store {
             Some(archive) => self.advance_in(archive, loaded).await,
@@ -331,7 +335,7 @@ impl From<&Marker> for Place {
 }
 
 /// New cluster that takes the place of an archived one.
-pub struct Successor {
+pub(crate) struct Successor {
     store: meta::Store,
     kind: Kind,
     role: Role,
@@ -386,7 +390,7 @@ impl Successor {
 
     /// Makes `loaded` the state of the new cluster, with the only member `me`, and archives it. With `hold`, collection begins in
     /// mode `verify`, for this reason; otherwise it continues as before, and so do logins.
-    pub async fn take(
+    pub(crate) async fn take(
         self,
         blobs: &dyn BlobStore,
         loaded: Loaded,

@@ -9,7 +9,7 @@ use flotilla_proto::admin;
 use std::sync::Arc;
 
 /// Moments to which this cluster can be restored. Lists its archive.
-pub async fn status(metadata: &dyn MetadataStore, store: &Arc<dyn BlobStore>) -> anyhow::Result<admin::Backup> {
+pub(crate) async fn status(metadata: &dyn MetadataStore, store: &Arc<dyn BlobStore>) -> anyhow::Result<admin::Backup> {
     let view = metadata.view()?;
     let (delays, _) = view.gc()?;
     let (cluster_id, incarnation) = view.places()?.into_iter().next().context("the blob store has no owner yet")?;

@@ -80,7 +80,7 @@ impl Ownership {
     ///
     /// # Errors
     /// If the owner answers, or if this is not the store of this cluster.
-    pub async fn take(&self, raft: &RaftStore) -> anyhow::Result<String> {
+    pub(crate) async fn take(&self, raft: &RaftStore) -> anyhow::Result<String> {
         ensure!(!self.0.is_read_only, Refused("this node is read-only (storage.maintenance.readonly)".to_owned()));
         match raft.store_record() {
             Some(store) => self.take_back(raft, &store).await,
@@ -263,7 +263,7 @@ impl Ownership {
     /// # Errors
     /// If the node has no metadata, if it serves with it, or if nothing could replace it. Without `force`, also if the store has
     /// no objection to it.
-    pub async fn give_up(&self, raft: &RaftStore, lifecycle: &Lifecycle, force: bool) -> anyhow::Result<String> {
+    pub(crate) async fn give_up(&self, raft: &RaftStore, lifecycle: &Lifecycle, force: bool) -> anyhow::Result<String> {
         let store = raft
             .store_record()
             .ok_or_else(|| Refused("this node has no metadata, or is still opening it".to_owned()))?;

@@ -33,7 +33,7 @@ use tokio::{runtime::Handle, sync::Notify};
 
 /// The relation of a node to its blob store. Clones share it.
 #[derive(Clone)]
-pub struct Ownership(Arc<Inner>);
+pub(crate) struct Ownership(Arc<Inner>);
 
 struct Inner {
     monitors: Monitors,
@@ -68,11 +68,7 @@ struct Seen {
 
 impl Ownership {
     /// Uses the runtime of the caller. `aside` is the cause for which this start has set the metadata aside.
-    pub fn new(config: &Config, blobs: Arc<dyn BlobStore>, aside: Option<Aside>) -> Self {
-        Self::of(config, Monitors::new(Stores::single(blobs)), aside)
-    }
-
-    pub(crate) fn of(config: &Config, monitors: Monitors, aside: Option<Aside>) -> Self {
+    pub(crate) fn new(config: &Config, monitors: Monitors, aside: Option<Aside>) -> Self {
         let stores = monitors.stores().clone();
         Self(Arc::new(Inner {
             blobs: stores.primary(),

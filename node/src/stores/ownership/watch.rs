@@ -31,11 +31,6 @@ pub(super) struct Watched {
 }
 
 impl Ownership {
-    /// The first of the current problems.
-    pub fn problem(&self) -> Option<String> {
-        self.problems().into_iter().next().map(|problem| problem.text)
-    }
-
     /// Problem of the store or its marker, and the process that asks for the store.
     pub(crate) fn problems(&self) -> Vec<Finding> {
         let monitors = &self.0.monitors;
@@ -49,7 +44,12 @@ impl Ownership {
 
     /// Runs the monitors of the stores, and acts on their reports. Never returns. `fence` gets a reason when another cluster owns
     /// the store, and `None` when the marker is ours again.
-    pub async fn watch(&self, raft: &RaftStore, lifecycle: &Lifecycle, fence: impl Fn(Option<String>) + Send + Sync) {
+    pub(crate) async fn watch(
+        &self,
+        raft: &RaftStore,
+        lifecycle: &Lifecycle,
+        fence: impl Fn(Option<String>) + Send + Sync,
+    ) {
         let store = raft.wait_for_store_record().await;
         let step_back = async {
             loop {
@@ -149,6 +149,7 @@ fn asks(who: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::stores::{monitor::Monitors, roles::Stores};
     use crate::{
         blobstore::{BlobStore as _, memory::Memory},
         raft::tests::cluster::config_of,
@@ -173,7 +174,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_fence_closes_after_two_reads_of_a_foreign_marker_and_opens_again() {
         let blobs = Arc::new(Memory::new());
-        let ownership = Ownership::new(&config_of("/nowhere".into(), None), blobs.clone(), None);
+        let ownership =
+            Ownership::new(&config_of("/nowhere".into(), None), Monitors::new(Stores::single(blobs.clone())), None);
         let (old, ours) = (marker("old"), marker("a"));
         let earlier = vec![wire::StorePlace { cluster_id: "old".into(), incarnation: "i".into() }];
         let store = wire::Store {
@@ -196,15 +198,27 @@ mod tests {
         };
         let scene = async {
             sleep(WATCH * 2).await;
-            assert_eq!(ownership.problem(), None);
+            assert_eq!(ownership.problems().first().map(|problem| &problem.text), None);
             blobs.write_marker(Bytes::from_static(b"damaged")).await.expect("written");
             sleep(WATCH * 3).await;
             assert!(fences.try_recv().is_err(), "an unreadable marker closes nothing");
-            assert!(ownership.problem().is_some_and(|problem| problem.contains("is missing or damaged")));
+            assert!(
+                ownership
+                    .problems()
+                    .first()
+                    .map(|problem| &problem.text)
+                    .is_some_and(|problem| problem.contains("is missing or damaged"))
+            );
             old.write(&*blobs).await.expect("written");
             sleep(WATCH * 3).await;
             assert!(fences.try_recv().is_err(), "nor does that from before the recovery");
-            assert!(ownership.problem().is_some_and(|problem| problem.contains("names the earlier cluster old")));
+            assert!(
+                ownership
+                    .problems()
+                    .first()
+                    .map(|problem| &problem.text)
+                    .is_some_and(|problem| problem.contains("names the earlier cluster old"))
+            );
             marker("b").write(&*blobs).await.expect("written");
             let begun = Instant::now();
             let reason = fences.recv().await.flatten().expect("closed");

@@ -24,7 +24,7 @@ static FILES: OnceLock<&'static Dir<'static>> = OnceLock::new();
 static BOOK: OnceLock<Book> = OnceLock::new();
 
 /// Sets the directory `docs`.
-pub fn provide(files: &'static Dir<'static>) {
+pub(crate) fn provide(files: &'static Dir<'static>) {
     FILES.get_or_init(|| files);
 }
 

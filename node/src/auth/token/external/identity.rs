@@ -12,7 +12,7 @@ use serde_json::Value;
 const REFUSED: [&str; 5] = ["jwk", "jku", "x5c", "x5u", "crit"];
 
 /// A token whose signature is not verified yet.
-pub struct Identified<'a> {
+pub(crate) struct Identified<'a> {
     parts: Parts<'a>,
     header: Value,
     claims: Value,
@@ -20,22 +20,22 @@ pub struct Identified<'a> {
 
 /// A JSON Web Key Set.
 #[derive(Default)]
-pub struct KeySet(Keys);
+pub(crate) struct KeySet(Keys);
 
 impl<'a> Identified<'a> {
     /// Fails if the text is no JSON Web Token.
-    pub fn read(token: &'a str) -> Result<Self, TokenError> {
+    pub(crate) fn read(token: &'a str) -> Result<Self, TokenError> {
         Self::read_up_to(token, TOKEN_BYTES_MAX)
     }
 
     /// The same for a token that need not fit into a header.
-    pub fn read_up_to(token: &'a str, bytes_max: usize) -> Result<Self, TokenError> {
+    pub(crate) fn read_up_to(token: &'a str, bytes_max: usize) -> Result<Self, TokenError> {
         let parts = Parts::up_to(token, bytes_max)?;
         Ok(Self { header: object(parts.header)?, claims: object(parts.payload)?, parts })
     }
 
     /// True if it claims to be from this issuer.
-    pub fn is_from(&self, issuer: &str) -> bool {
+    pub(crate) fn is_from(&self, issuer: &str) -> bool {
         self.claims["iss"] == issuer
     }
 
@@ -46,24 +46,24 @@ impl<'a> Identified<'a> {
 
 impl KeySet {
     /// Keys of other kinds are skipped.
-    pub fn parse(json: &[u8]) -> anyhow::Result<Self> {
+    pub(crate) fn parse(json: &[u8]) -> anyhow::Result<Self> {
         let mut keys = Keys::default();
         keys.add_jwks(json)?;
         Ok(Self(keys))
     }
 
     /// True if it has no usable key.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// True if the set has the key that a token names.
-    pub fn has_key_of(&self, token: &Identified<'_>) -> bool {
+    pub(crate) fn has_key_of(&self, token: &Identified<'_>) -> bool {
         token.key_id().is_some_and(|id| self.0.named(id).next().is_some())
     }
 
     /// The claims of a token, if a key of the set has signed it.
-    pub fn verify<'t>(&self, token: &'t Identified<'_>) -> Result<&'t Value, TokenError> {
+    pub(crate) fn verify<'t>(&self, token: &'t Identified<'_>) -> Result<&'t Value, TokenError> {
         let algorithm = token.header["alg"].as_str().and_then(SigningAlgorithm::named).ok_or(TokenError::Algorithm)?;
         if REFUSED.iter().any(|field| token.header.get(field).is_some()) {
             return Err(TokenError::Malformed);

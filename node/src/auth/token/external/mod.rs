@@ -32,7 +32,7 @@ use keys::Keys;
 /// Verifies the tokens of the one trusted external server.
 ///
 /// Results are not cached: a signature check takes only tens of microseconds.
-pub struct External {
+pub(crate) struct External {
     config: TokenAuth,
     keys: OnDemand<Keys>,
     /// Current time in Unix milliseconds.
@@ -41,7 +41,7 @@ pub struct External {
 
 impl External {
     /// Reads the keys. Fails if there are none.
-    pub fn open(config: &TokenAuth) -> anyhow::Result<Self> {
+    pub(crate) fn open(config: &TokenAuth) -> anyhow::Result<Self> {
         let paths = config.root_certificates.iter().chain(&config.jwks).cloned().collect();
         let own = config.clone();
         let keys = Watched::open(paths, PEM_BYTES_MAX, move |files| {
@@ -51,7 +51,7 @@ impl External {
     }
 
     /// See `OnDemand::watch`.
-    pub fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
+    pub(crate) fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
         self.keys.watch()
     }
 

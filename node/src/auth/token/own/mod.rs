@@ -23,9 +23,9 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::Semaphore, time::Instant};
 
 /// Shortest life of a token: clients expect at least this.
-pub const LIFE_MIN: Duration = Duration::from_secs(60);
+pub(crate) const LIFE_MIN: Duration = Duration::from_secs(60);
 /// Longest life of a token.
-pub const LIFE_MAX: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const LIFE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Time for which a token stays valid after the expiry that its client was told: replicated time moves in steps of up to 5 s, and
 /// nodes lag slightly behind each other.
 const SLACK: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ const ASKING_MAX: usize = 512;
 
 /// Issuer, service and lifetimes of tokens. The same on every node.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// The cluster's id.
     pub cluster_id: String,
     /// The service for which clients are told to request tokens.
@@ -57,14 +57,14 @@ pub struct Settings {
 
 impl Settings {
     /// Settings with a token life of five minutes and a new key every day.
-    pub fn new(cluster_id: impl Into<String>, service: impl Into<String>) -> Self {
+    pub(crate) fn new(cluster_id: impl Into<String>, service: impl Into<String>) -> Self {
         let (cluster_id, service) = (cluster_id.into(), service.into());
         Self { cluster_id, service, life: Duration::from_secs(300), rotation: Duration::from_secs(24 * 3600) }
     }
 }
 
 /// An issued token.
-pub struct Issued {
+pub(crate) struct Issued {
     /// The token, as sent in the header `Authorization`.
     pub token: String,
     /// Life of the token from now on.
@@ -73,7 +73,7 @@ pub struct Issued {
 
 /// Errors of issuing a token.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// The token would be too long.
     #[error("the scopes do not fit into one token; request fewer scopes")]
     TooLarge,
@@ -83,7 +83,7 @@ pub enum Error {
 }
 
 /// Issues and verifies tokens.
-pub struct Issuer {
+pub(crate) struct Issuer {
     metadata: Arc<dyn MetadataStore>,
     settings: Settings,
     known: RwLock<Option<Arc<Known>>>,
@@ -106,25 +106,25 @@ impl Known {
 
 impl Issuer {
     /// An issuer that uses the cluster's keys.
-    pub fn new(metadata: Arc<dyn MetadataStore>, settings: Settings) -> Self {
+    pub(crate) fn new(metadata: Arc<dyn MetadataStore>, settings: Settings) -> Self {
         let life = settings.life.clamp(LIFE_MIN, LIFE_MAX);
         let (known, asking) = (RwLock::default(), Semaphore::new(ASKING_MAX));
         Self { metadata, settings: Settings { life, ..settings }, known, asking }
     }
 
     /// The service that tokens are issued for.
-    pub fn service(&self) -> &str {
+    pub(crate) fn service(&self) -> &str {
         &self.settings.service
     }
 
     /// Issues a token that permits `access` to `subject`, or to anyone. The caller must have checked these permissions. Works
     /// without a leader, except for the very first token: it creates the cluster's first key if no leader has done so yet.
-    pub async fn issue(&self, subject: Option<&str>, access: Vec<Resource>) -> Result<Issued, Error> {
+    pub(crate) async fn issue(&self, subject: Option<&str>, access: Vec<Resource>) -> Result<Issued, Error> {
         self.issue_for(subject, None, access).await
     }
 
     /// Like [`Issuer::issue`], for a token that ends with the credentials of `proof`.
-    pub async fn issue_for(
+    pub(crate) async fn issue_for(
         &self,
         subject: Option<&str>,
         proof: Option<Proof>,
@@ -168,7 +168,7 @@ impl Issuer {
 
     /// Returns the claims of a token, if this cluster issued it for this service and it has not expired. Takes a few
     /// microseconds. A read barrier is needed only if a well-formed token names a key that this node does not know.
-    pub async fn verify(&self, token: &str) -> Result<Claims, TokenError> {
+    pub(crate) async fn verify(&self, token: &str) -> Result<Claims, TokenError> {
         let parts = Parts::of(token)?;
         let mut known = self.known().map_err(unavailable)?;
         if !known.keys.iter().any(|key| key.made(&parts)) {
@@ -202,7 +202,7 @@ impl Issuer {
 
     /// Replaces the signing key if it is old enough, or creates the first one. Returns true if it added a key. Any node may call
     /// this at any time, because the replicated state decides.
-    pub async fn rotate(&self) -> Result<bool, metadata::Error> {
+    pub(crate) async fn rotate(&self) -> Result<bool, metadata::Error> {
         let known = self.look()?;
         let rotate_ms = millis(self.settings.rotation);
         if known.signing().is_some_and(|key| known.mono < key.made_mono.saturating_add(rotate_ms)) {

@@ -6,7 +6,7 @@ mod material;
 
 #[cfg(test)]
 pub(in crate::http) use crate::files::Look;
-pub use crate::files::tls::Metrics;
+pub(crate) use crate::files::tls::Metrics;
 
 use super::{
     transport::{Stream, Transport},
@@ -42,31 +42,31 @@ pub(crate) const PLAIN_HTTP: &[u8] = b"HTTP/1.0 400 Bad Request\r\ncontent-type:
 ///
 /// # Errors
 /// If a file cannot be read or used, or if certificate and key do not match.
-pub fn check(config: &HttpTls) -> anyhow::Result<Vec<String>> {
+pub(crate) fn check(config: &HttpTls) -> anyhow::Result<Vec<String>> {
     files::tls::check(&material::source(config.clone(), Arc::default()))
 }
 
 /// Detects changed files of `http.tls` and updates every [`Acceptor`].
-pub type Reloader = files::tls::Reloader<TlsAcceptor>;
+pub(crate) type Reloader = files::tls::Reloader<TlsAcceptor>;
 
 impl Reloader {
     /// Reads the files for the first time. Blocks. `served` has the certificate if the cluster orders it.
     ///
     /// # Errors
     /// As for [`check`].
-    pub fn open(config: HttpTls, served: Arc<Served>, metrics: Metrics) -> anyhow::Result<Self> {
+    pub(crate) fn open(config: HttpTls, served: Arc<Served>, metrics: Metrics) -> anyhow::Result<Self> {
         Self::new(material::source(config, served), metrics)
     }
 
     /// Acceptor for a listener. It uses reloaded files, too.
-    pub fn acceptor(&self) -> Acceptor {
+    pub(crate) fn acceptor(&self) -> Acceptor {
         Acceptor { current: self.subscribe(), failures: Arc::default(), challenges: None, admission: None }
     }
 }
 
 /// Performs handshakes with the current configuration, which can change between two of them. Cheap to clone.
 #[derive(Clone)]
-pub struct Acceptor {
+pub(crate) struct Acceptor {
     current: watch::Receiver<Arc<Settings<TlsAcceptor>>>,
     failures: Arc<Failures>,
     challenges: Option<Challenges>,
@@ -75,7 +75,7 @@ pub struct Acceptor {
 
 impl Acceptor {
     /// Also answers the challenges of the authority that issues the certificate.
-    pub fn answering(self, challenges: Challenges) -> Self {
+    pub(crate) fn answering(self, challenges: Challenges) -> Self {
         Self { challenges: Some(challenges), ..self }
     }
 

@@ -383,7 +383,7 @@ async fn a_rule_for_everybody_shows_an_owner_no_strangers() {
         let repository = "pay/api".parse().unwrap();
         let check = async |user: &str| {
             let asked = json!({"user": user, "repository": "pay/api", "action": "pull"});
-            steward.check_for(audience, serde_json::from_value(asked).unwrap(), &repository).await
+            steward.check(audience, serde_json::from_value(asked).unwrap(), &repository).await
         };
         assert_eq!(check("robot:web/layoffs").await.is_ok(), sees_strangers);
         assert_eq!(check("bob").await.unwrap().group.is_some(), sees_strangers);

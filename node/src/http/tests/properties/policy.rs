@@ -185,7 +185,13 @@ async fn checks_tokens_lists_mounts_and_requests_agree_with_a_naive_evaluation()
                 repository: name.to_owned(),
                 action: right.to_owned(),
             };
-            let verdict = cluster.access.steward().unwrap().check(asked, &name.parse().unwrap()).await.unwrap();
+            let verdict = cluster
+                .access
+                .steward()
+                .unwrap()
+                .check(crate::auth::Audience::Operator, asked, &name.parse().unwrap())
+                .await
+                .unwrap();
             assert_eq!([verdict.allowed, verdict.rule.is_some()], [may(right, name); 2], "{right} {name}: {case:?}");
             permitted += usize::from(verdict.allowed);
         }

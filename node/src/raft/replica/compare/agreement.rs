@@ -25,7 +25,7 @@ const CUT_OFF: Duration = Duration::from_secs(1);
 
 /// Latest answers of the other members.
 #[derive(Default)]
-pub struct Agreement {
+pub(crate) struct Agreement {
     committed: Mutex<Known>,
     /// Last entry of the archive, if this node lacked it at its start.
     archived: Mutex<Option<LogId>>,
@@ -48,31 +48,31 @@ pub struct Agreement {
 
 impl Agreement {
     /// Last entry that any node knows to be committed.
-    pub fn committed(&self) -> Known {
+    pub(crate) fn committed(&self) -> Known {
         *self.committed.lock()
     }
 
     /// Records the last entry of the archive.
-    pub fn note_archived(&self, end: LogId) {
+    pub(crate) fn note_archived(&self, end: LogId) {
         *self.archived.lock() = Some(end);
         self.committed.lock().note([end]);
     }
 
     /// True if neither a log that ends at the index `last`, nor that of a voter that answers, has the last entry of the archive.
-    pub fn lacks_archived(&self, last: u64) -> bool {
+    pub(crate) fn lacks_archived(&self, last: u64) -> bool {
         let Some(end) = self.archived.lock().filter(|end| last < end.index) else { return false };
         !self.lately().iter().any(|(id, answer)| Log::of(*id, answer).has(Role::Voter, end))
     }
 
     /// Records the committed entries of the nodes that have this node's history.
-    pub fn note_committed(&self, heard: &BTreeMap<u64, Heard>) {
+    pub(crate) fn note_committed(&self, heard: &BTreeMap<u64, Heard>) {
         let same = heard.iter().filter(|(id, _)| !self.differs(**id));
         let committed = same.filter_map(|(_, heard)| heard.answer.committed.as_ref()).map(log_id_from_wire);
         self.committed.lock().note(committed);
     }
 
     /// Time since a majority last had the same history. `None` if there was no agreement since the start.
-    pub fn age(&self) -> Option<Duration> {
+    pub(crate) fn age(&self) -> Option<Duration> {
         self.at.lock().map(|at| at.elapsed())
     }
 
@@ -111,12 +111,12 @@ impl Agreement {
     }
 
     /// True if `node` is known to have another history.
-    pub fn differs(&self, node: u64) -> bool {
+    pub(crate) fn differs(&self, node: u64) -> bool {
         self.differing.lock().contains_key(&node)
     }
 
     /// Reason to serve nothing: a voter has another history, and no majority has decided yet.
-    pub fn dispute(&self) -> Option<String> {
+    pub(crate) fn dispute(&self) -> Option<String> {
         let node = self.differing.lock().iter().find_map(|(id, is_outvoted)| (!is_outvoted).then_some(*id))?;
         Some(format!(
             "node {node} has a different history than this node, and no quorum has decided which one is right: start the other \
@@ -150,34 +150,34 @@ impl Agreement {
     }
 
     /// Last answer of `node`, and the time since it arrived. `None` if it has not answered since this node began to ask it.
-    pub fn last(&self, node: u64) -> Option<(Duration, wire::CompareResponse)> {
+    pub(crate) fn last(&self, node: u64) -> Option<(Duration, wire::CompareResponse)> {
         self.heard.lock().get(&node).map(|(at, answer)| (at.elapsed(), answer.clone()))
     }
 
     /// Reason given by a member that refuses this node, unless a member with a leader has accepted it recently. This node then
     /// counts as removed from the cluster. Nodes without a leader do not count, because they may have been removed, too.
-    pub fn expelled(&self) -> Option<String> {
+    pub(crate) fn expelled(&self) -> Option<String> {
         let (at, reason) = self.refused.lock().clone()?;
         (at.elapsed() < LATELY && !self.others_serve()).then_some(reason)
     }
 
     /// True if the address of no other member has responded recently, not even with a refused connection.
-    pub fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         self.contact.lock().is_none_or(|at| at.elapsed() >= LATELY)
     }
 
     /// True if `node` has answered recently.
-    pub fn reaches(&self, node: u64) -> bool {
+    pub(crate) fn reaches(&self, node: u64) -> bool {
         self.heard.lock().get(&node).is_some_and(|(at, _)| at.elapsed() < LATELY)
     }
 
     /// True if other nodes are running but none of them reaches this node.
-    pub fn is_cut_off(&self) -> bool {
+    pub(crate) fn is_cut_off(&self) -> bool {
         self.unreached.lock().is_some_and(|since| since.elapsed() >= CUT_OFF)
     }
 
     /// True if a leader has recently confirmed a read of another node.
-    pub fn others_serve(&self) -> bool {
+    pub(crate) fn others_serve(&self) -> bool {
         self.lately().values().any(|answer| answer.serves)
     }
 
@@ -192,12 +192,12 @@ impl Agreement {
     }
 
     /// True if any other node is known to be able to lead.
-    pub fn any_could_lead(&self) -> bool {
+    pub(crate) fn any_could_lead(&self) -> bool {
         self.lately().values().any(|answer| answer.is_fit)
     }
 
     /// Members that have recently answered and have room for entries. `None` if none of the answers tells of a spent disk.
-    pub fn with_room(&self) -> Option<BTreeSet<u64>> {
+    pub(crate) fn with_room(&self) -> Option<BTreeSet<u64>> {
         let heard = self.heard.lock();
         let lately = || heard.iter().filter(|(_, (at, _))| at.elapsed() < LATELY);
         let with_room = || lately().filter(|(_, (_, answer))| !answer.is_spent).map(|(id, _)| *id).collect();
@@ -205,7 +205,7 @@ impl Agreement {
     }
 
     /// True if `node` is known to be able to lead.
-    pub fn could_lead(&self, node: u64) -> bool {
+    pub(crate) fn could_lead(&self, node: u64) -> bool {
         self.lately().get(&node).is_some_and(|answer| answer.is_fit)
     }
 }

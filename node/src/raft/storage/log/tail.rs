@@ -77,7 +77,7 @@ pub struct Loss {
 
 /// Finds damage in the log files in `dir`. With `keep`, removes everything from the first damage on. The files that this changes
 /// are in this new folder then, as they were.
-pub fn loss(dir: &Path, keep: Option<&Path>) -> io::Result<Option<Loss>> {
+pub(crate) fn loss(dir: &Path, keep: Option<&Path>) -> io::Result<Option<Loss>> {
     let files = if_exists(files(dir))?.unwrap_or_default();
     for (number, path) in files.iter().enumerate() {
         let file = File::options().read(true).write(true).open(path)?;

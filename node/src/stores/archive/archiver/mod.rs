@@ -50,7 +50,7 @@ const PROBE_WAIT: Duration = Duration::from_secs(3);
 const FINISH_WAIT: Duration = Duration::from_secs(5);
 
 /// Archives the metadata of a cluster.
-pub struct Archiver {
+pub(crate) struct Archiver {
     pub(super) raft: Arc<RaftStore>,
     pub(super) destination: Destination,
     pub(super) place: Place,
@@ -122,7 +122,7 @@ impl Archiver {
     }
 
     /// Archives log entries whenever this node leads, until [`Archiver::close`].
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut writer = LogWriter::new(&self);
         let lead = async {
             loop {
@@ -159,7 +159,7 @@ impl Archiver {
     }
 
     /// Archives the last log entries. Call it when this node will acknowledge no more changes, and before Raft stops.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         self.closing.cancel();
         // The limit is for the case that `run` has failed.
         _ = timeout(FINISH_WAIT + Duration::from_secs(1), self.closed.cancelled()).await;
@@ -181,7 +181,7 @@ impl Archiver {
     }
 
     /// Reason why the registry could not be restored with all its changes now. Only the leader knows it.
-    pub fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         // Its author was told to watch for this problem, so it must appear at once.
         let lacks_revocation =
             self.destination.is_primary() && self.raft.archived().is_some_and(|it| it.lacks_revocation());

@@ -19,6 +19,7 @@ use crate::{
         marker::{Kind as Owner, Marker},
         ownership::{Ownership, SILENCE},
     },
+    stores::{monitor::Monitors, roles::Stores},
 };
 use flotilla_proto::wire::metadata as meta;
 use std::{collections::BTreeMap, sync::Arc};
@@ -200,7 +201,11 @@ async fn earlier_clusters_without_objects_are_forgotten() {
 #[tokio::test(start_paused = true)]
 async fn only_the_marker_of_a_silent_cluster_without_data_is_replaced() {
     let objects = Memory::new();
-    let ownership = Ownership::new(&config_of("/nowhere".into(), None), Arc::new(objects.clone()), None);
+    let ownership = Ownership::new(
+        &config_of("/nowhere".into(), None),
+        Monitors::new(Stores::single(Arc::new(objects.clone()))),
+        None,
+    );
     assert!(ownership.may_begin_anew(&owner(), false).await.unwrap());
     put(&objects, Key::new("c1", "i1", 1, "session", "boot", 0).unwrap(), vec![Bytes::from_static(b"blob")]).await;
     assert!(!ownership.may_begin_anew(&owner(), false).await.unwrap());
@@ -264,7 +269,8 @@ async fn the_last_attempt_to_restore_knows_the_objects_of_all_others_and_the_ear
 /// Three nodes that use the archive in `store`.
 fn three(store: &Arc<dyn BlobStore>) -> Cluster {
     let mut cluster = Cluster::new(3);
-    cluster.sources.origin = Some(Arc::new(Ownership::new(&cluster.config(0), store.clone(), None)));
+    cluster.sources.origin =
+        Some(Arc::new(Ownership::new(&cluster.config(0), Monitors::new(Stores::single(store.clone())), None)));
     cluster
 }
 
@@ -309,7 +315,13 @@ async fn a_node_waits_until_an_owner_without_a_volume_is_silent() {
     let dir = tempfile::tempdir().unwrap();
     owner().of_kind(Owner::Ephemeral).write(&*world.store).await.unwrap();
     world.raft.propose(Kind::MarkStore(meta::MarkStore { token: owner().token }), soon()).await.unwrap();
-    let ownership = || Ownership::new(&config_of(dir.path().to_owned(), None), world.store.clone(), None);
+    let ownership = || {
+        Ownership::new(
+            &config_of(dir.path().to_owned(), None),
+            Monitors::new(Stores::single(world.store.clone())),
+            None,
+        )
+    };
     let (old, new, raft) = (ownership(), ownership(), world.raft.clone());
     answers.spawn(async move { old.watch(&raft, &Lifecycle::new(), |_| {}).await });
     let sources = Sources { origin: Some(Arc::new(new.clone())), ..Sources::default() };

@@ -5,15 +5,15 @@ use crate::registry::past_pulls::{self, Asked, PastPull};
 use flotilla_proto::metadata::UNKNOWN_PUSH_TIME;
 
 impl World {
-    pub fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         self.view().cluster().unwrap().wall
     }
 
-    pub fn copy(&self, repository: &str, image: u32, tag: &str, pushed_wall: u64) {
+    pub(crate) fn copy(&self, repository: &str, image: u32, tag: &str, pushed_wall: u64) {
         self.put(repository, image, &[tag], wire::PutManifest { pushed_wall: Some(pushed_wall), ..Default::default() });
     }
 
-    pub async fn past_pull(&self, repository: &str, image: u32, at_wall: u64, asked: Asked) {
+    pub(crate) async fn past_pull(&self, repository: &str, image: u32, at_wall: u64, asked: Asked) {
         let pull = PastPull { digest: digest(image), at_wall };
         past_pulls::record(&**self.registry.metadata(), &repository.parse().unwrap(), &[pull], asked).await.unwrap();
     }

@@ -22,10 +22,10 @@ use flotilla_proto::{
 };
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-pub const DAY: u64 = 24 * 3_600_000;
-pub const NO_TAGS: &[&str] = &[];
+pub(crate) const DAY: u64 = 24 * 3_600_000;
+pub(crate) const NO_TAGS: &[&str] = &[];
 
-pub struct World {
+pub(crate) struct World {
     pub store: Arc<LocalStore>,
     pub registry: Registry,
     pub desk: Desk,
@@ -77,24 +77,24 @@ impl MetadataStore for Counting<LocalStore> {
     }
 }
 
-pub fn digest(n: u32) -> Digest {
+pub(crate) fn digest(n: u32) -> Digest {
     Digest::new(Algorithm::Sha256, &[&n.to_be_bytes()[..], &[0; 28]].concat()).unwrap()
 }
 
-pub fn stored(n: u32) -> Bytes {
+pub(crate) fn stored(n: u32) -> Bytes {
     digest(n).to_bytes().into()
 }
 
-pub fn signature_tag(image: u32) -> String {
+pub(crate) fn signature_tag(image: u32) -> String {
     cosign::tags(&digest(image)).next().unwrap().0.to_string()
 }
 
 impl World {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::at_level(FEATURE_LEVEL)
     }
 
-    pub fn at_level(level: u32) -> Self {
+    pub(crate) fn at_level(level: u32) -> Self {
         let (store, reads) = (Arc::new(LocalStore::at_level(level)), Arc::<AtomicU64>::default());
         let counting = Arc::new(Counting(store.clone(), reads.clone()));
         let registry = Registry::new(counting, Arc::new(Memory::new()), Lifecycle::new(), Settings::default());
@@ -103,23 +103,23 @@ impl World {
         Self { store, registry, desk, access, worker, reads, ids: AtomicU64::new(1) }
     }
 
-    pub fn raise(&self, level: u32) {
+    pub(crate) fn raise(&self, level: u32) {
         self.apply_command(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level }));
     }
 
-    pub fn apply_command(&self, command: Command) -> Outcome {
+    pub(crate) fn apply_command(&self, command: Command) -> Outcome {
         self.store.apply(command).unwrap()
     }
 
-    pub fn view(&self) -> View {
+    pub(crate) fn view(&self) -> View {
         self.store.view().unwrap()
     }
 
-    pub fn reads(&self) -> u64 {
+    pub(crate) fn reads(&self) -> u64 {
         self.reads.load(Relaxed)
     }
 
-    pub fn wait(&self, ms: u64) {
+    pub(crate) fn wait(&self, ms: u64) {
         self.store.corrupt(|tables| change_cluster(tables, |cluster| cluster.mono += ms).unwrap());
     }
 
@@ -127,7 +127,7 @@ impl World {
         Bytes::copy_from_slice(&u128::from(self.ids.fetch_add(1, Relaxed)).to_be_bytes())
     }
 
-    pub fn blob(&self, repository: &str, n: u32, size: u64) -> Bytes {
+    pub(crate) fn blob(&self, repository: &str, n: u32, size: u64) -> Bytes {
         let (view, name) = (self.view(), repository.parse().unwrap());
         let is_there =
             view.repository(&name).unwrap().is_some_and(|it| view.link(it.id, &digest(n)).unwrap().is_some());
@@ -150,14 +150,14 @@ impl World {
         stored(n)
     }
 
-    pub fn put(&self, repository: &str, n: u32, tags: &[impl AsRef<str>], put: wire::PutManifest) {
+    pub(crate) fn put(&self, repository: &str, n: u32, tags: &[impl AsRef<str>], put: wire::PutManifest) {
         let outcome = self.apply_command(Command::PutManifest(wire::PutManifest {
             repository: repository.to_owned(),
             digest: stored(n),
             tags: tags.iter().map(|tag| tag.as_ref().to_owned()).collect(),
             new_repository_id: self.id(),
             guard: Some(wire::Guard {
-                version: self.registry.rules(&self.view(), "").unwrap().guarded_version(),
+                version: self.registry.rules(&self.view(), "").unwrap().guard().version,
                 free: tags.iter().map(|tag| tag.as_ref().to_owned()).collect(),
                 ..Default::default()
             }),
@@ -167,7 +167,7 @@ impl World {
     }
 
     /// Pushes an index with its children, or without any an image with 10 bytes of its own and one of three layers of 100.
-    pub fn push(&self, repository: &str, n: u32, children: &[u32], tags: &[impl AsRef<str>]) {
+    pub(crate) fn push(&self, repository: &str, n: u32, children: &[u32], tags: &[impl AsRef<str>]) {
         children.iter().for_each(|child| self.push(repository, *child, &[], NO_TAGS));
         let blobs = || vec![self.blob(repository, 1 << 20 | n, 10), self.blob(repository, 2 << 20 | (n % 3), 100)];
         let blobs = children.is_empty().then(blobs).unwrap_or_default();
@@ -176,7 +176,7 @@ impl World {
     }
 
     /// Attaches a signature by a tag, and a referrer.
-    pub fn sign(&self, repository: &str, image: u32) {
+    pub(crate) fn sign(&self, repository: &str, image: u32) {
         let put = |n, subject| wire::PutManifest {
             blobs: vec![self.blob(repository, 1 << 20 | n, 10)],
             subject,
@@ -187,25 +187,25 @@ impl World {
         self.put(repository, referrer, NO_TAGS, put(referrer, Some(stored(image))));
     }
 
-    pub fn attached(image: u32) -> [u32; 2] {
+    pub(crate) fn attached(image: u32) -> [u32; 2] {
         [1 << 16 | image, 2 << 16 | image]
     }
 
-    pub fn push_signed_index(&self, repository: &str, n: u32, tags: &[String]) {
+    pub(crate) fn push_signed_index(&self, repository: &str, n: u32, tags: &[String]) {
         self.push(repository, n, &[n + 1, n + 2], tags);
         self.sign(repository, n);
     }
 
-    pub async fn pull(&self, repository: &str, image: u32) {
+    pub(crate) async fn pull(&self, repository: &str, image: u32) {
         self.registry.pulls().note(&Grant::of_operator(repository.parse().unwrap(), None), digest(image));
         self.registry.pulls().record(&self.registry, None).await.unwrap();
     }
 
-    pub async fn delete(&self, repository: &str, image: u32) {
+    pub(crate) async fn delete(&self, repository: &str, image: u32) {
         self.desk.delete(repository, &digest(image).to_string()).await.unwrap();
     }
 
-    pub async fn report(&self, images: &[String]) {
+    pub(crate) async fn report(&self, images: &[String]) {
         let report = Running { images: images.to_vec(), ..Default::default() };
         RunningImages::of(&self.registry)
             .report("prod", "robot:prod", Listing::of_operator().scope(), report)
@@ -214,7 +214,7 @@ impl World {
     }
 
     /// Lets time pass, and then everything happen that is due.
-    pub async fn pass(&mut self, ms: u64) {
+    pub(crate) async fn pass(&mut self, ms: u64) {
         self.wait(ms);
         self.apply_command(Command::Tick(wire::Tick::default()));
         self.run().await;
@@ -222,23 +222,23 @@ impl World {
     }
 
     /// `keys` are those about what is kept.
-    pub async fn plan(&self, keys: &str) -> Removals {
+    pub(crate) async fn plan(&self, keys: &str) -> Removals {
         let plan = self.access.steward().unwrap().plan(&format!("rules: []\n{keys}")).await.unwrap();
         assert_eq!(plan.mistakes, []);
         plan.removals.unwrap()
     }
 
-    pub async fn try_apply(&self, keys: &str, removes: Option<u64>) -> Result<(), auth::Error> {
+    pub(crate) async fn try_apply(&self, keys: &str, removes: Option<u64>) -> Result<(), auth::Error> {
         let steward = self.access.steward().unwrap();
         steward.apply(None, &format!("rules: []\n{keys}"), steward.policy().await?.version, removes).await.map(drop)
     }
 
-    pub async fn apply(&self, keys: &str) {
+    pub(crate) async fn apply(&self, keys: &str) {
         self.try_apply(keys, Some(self.plan(keys).await.tags)).await.unwrap();
     }
 
     /// Runs the worker until it has caught up with the time, and returns the number of removed tags.
-    pub async fn run(&mut self) -> u64 {
+    pub(crate) async fn run(&mut self) -> u64 {
         let (mut done, mut calm) = (0, 0);
         while calm < 3 {
             let report = self.worker.pass(&CancellationToken::new()).await.unwrap();
@@ -249,7 +249,7 @@ impl World {
     }
 
     /// Collects all that is due, also manifests without a tag.
-    pub fn collect(&self) {
+    pub(crate) fn collect(&self) {
         let (limit, mut before) = (1_000, None);
         let records =
             || self.store.snapshot().keys().filter(|key| key[0] < Table::Remembered as u8).cloned().collect::<Vec<_>>();
@@ -265,31 +265,31 @@ impl World {
         }
     }
 
-    pub fn tags(&self, repository: &str) -> Vec<String> {
+    pub(crate) fn tags(&self, repository: &str) -> Vec<String> {
         let view = self.view();
         let id = view.repository(&repository.parse().unwrap()).unwrap().map(|repository| repository.id);
         id.iter().flat_map(|id| view.tags(*id, None, usize::MAX).unwrap()).map(|tag| tag.to_string()).collect()
     }
 
-    pub fn has(&self, repository: &str, image: u32) -> bool {
+    pub(crate) fn has(&self, repository: &str, image: u32) -> bool {
         let view = self.view();
         let id = view.repository(&repository.parse().unwrap()).unwrap().unwrap().id;
         view.manifest(id, &digest(image)).unwrap().is_some()
     }
 
-    pub fn used(&self, path: &str) -> u64 {
+    pub(crate) fn used(&self, path: &str) -> u64 {
         self.view().usage(path).unwrap().bytes
     }
 
     /// The keys of all blobs, links, manifests, and tags with their targets.
-    pub fn content(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn content(&self) -> Vec<Vec<u8>> {
         let tables =
             [Table::Blob, Table::Link, Table::Manifest, Table::TagOf, Table::TagPushed].map(|table| table as u8);
         let is_signature = |key: &&Vec<u8>| key[0] == Table::TagPushed as u8 && key.ends_with(b".sig");
         self.store.snapshot().keys().filter(|key| tables.contains(&key[0]) && !is_signature(key)).cloned().collect()
     }
 
-    pub fn check(&self) {
+    pub(crate) fn check(&self) {
         assert_eq!(invariants::violations(&*self.store.snapshot()).unwrap(), [""; 0]);
     }
 }

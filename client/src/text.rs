@@ -1,6 +1,7 @@
 //! Text that people have written: files in the encodings of their editors, and names that are shown on a terminal.
 
-use encoding_rs::{UTF_16BE, UTF_16LE, WINDOWS_1252};
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
+use encoding_rs::Encoding;
 use std::{
     borrow::Cow,
     fmt::Write as _,
@@ -14,28 +15,28 @@ pub const FILE_BYTES_MAX: u64 = 4 << 20;
 
 const MARK: char = '\u{feff}';
 
-/// Reads a text file of at most `limit` bytes, and decodes it with [`decode`].
+/// Reads a text file of at most `limit` bytes, and decodes it with [`decode_file`].
 ///
 /// # Errors
-/// If the file cannot be read, or is larger.
+/// If the file cannot be read, is larger, or is no text.
 pub fn read(path: &Path, limit: u64) -> io::Result<String> {
-    Ok(decode(&read_bytes(path, limit)?))
+    decode_file(&read_bytes(path, limit)?)
 }
 
 /// Reads a file of at most `limit` bytes.
 ///
 /// # Errors
-/// As for [`read`].
+/// If the file cannot be read, or is larger.
 pub fn read_bytes(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     read_limited(File::open(path)?, limit)
 }
 
-/// Like [`read`], for standard input.
+/// Reads at most `limit` bytes of text from standard input.
 ///
 /// # Errors
 /// As for [`read`].
 pub fn read_stdin(limit: u64) -> io::Result<String> {
-    Ok(decode(&read_limited(io::stdin(), limit)?))
+    decode_file(&read_limited(io::stdin(), limit)?)
 }
 
 fn read_limited(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
@@ -47,50 +48,35 @@ fn read_limited(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Decodes UTF-16 or UTF-8. A line that is not valid UTF-8 is read as Windows-1252, which includes Latin-1. Each line break becomes
-/// `\n`. A byte order mark is removed from every line, because files are often joined.
+/// Decodes text as a browser does: by its byte order mark, or else as UTF-8 or the legacy encoding that fits best. Each line break
+/// becomes `\n`, and the marks of joined files are removed.
 pub fn decode(bytes: &[u8]) -> String {
-    let wide = match bytes {
-        [0xff, 0xfe, ..] | [1..0x80, 0, 1..0x80, 0, ..] => Some(UTF_16LE),
-        [0xfe, 0xff, ..] | [0, 1..0x80, 0, 1..0x80, ..] => Some(UTF_16BE),
-        _ => None,
-    };
-    // `>>` of another shell appends in another encoding. Without its zeros and marks, wide text keeps at least its ASCII.
-    let wide = wide.filter(|_| !bytes.starts_with(b"\xff\xfe\0\0") && !has_ascii_line(bytes));
-    let bytes = match wide {
-        Some(encoding) => encoding.decode_without_bom_handling(bytes).0.as_bytes().to_vec().into(),
-        None if bytes.contains(&0) => bytes.iter().copied().filter(|byte| ![0, 0xfe, 0xff].contains(byte)).collect(),
-        None => Cow::Borrowed(bytes),
-    };
-    let mut rest = &*bytes;
-    let mut text = String::with_capacity(rest.len());
-    while !rest.is_empty() {
-        let (line, end) = rest.split_at(rest.iter().position(|byte| b"\r\n".contains(byte)).unwrap_or(rest.len()));
-        let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
-        match std::str::from_utf8(line) {
-            Ok(line) => text.push_str(line.trim_start_matches(MARK)),
-            Err(_) => text.push_str(&WINDOWS_1252.decode_without_bom_handling(line).0),
-        }
-        text.extend((!end.is_empty()).then_some('\n'));
-        rest = end.strip_prefix(b"\r\n").or(end.get(1..)).unwrap_or_default();
+    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+    detector.feed(bytes, true);
+    // A Western domain makes Windows-1252 the answer unless the text clearly has another script.
+    let encoding: &Encoding = detector.guess(Some(b"de"), Utf8Detection::Allow);
+    let (text, ..) = encoding.decode(bytes);
+    text.replace("\r\n", "\n").replace('\r', "\n").replace(MARK, "")
+}
+
+/// Decodes a file that must be text as a whole.
+///
+/// # Errors
+/// If it has zero bytes. A parser could only call the result nonsense.
+pub fn decode_file(bytes: &[u8]) -> io::Result<String> {
+    let text = decode(bytes);
+    if text.contains('\0') {
+        let reason =
+            "the text has zero bytes, so it mixes encodings or is UTF-16 without a byte order mark: save it as UTF-8";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
-    text
+    Ok(text)
 }
 
-/// True if a file in UTF-16 also has a line in ASCII. Hiragana and many Chinese characters consist of printable bytes, too, so a
-/// run of such bytes only counts if it ends the file, or ends with a line break that has no zero byte after it.
-fn has_ascii_line(bytes: &[u8]) -> bool {
-    const RUN_BYTES: usize = 16;
-    let is_ascii = |run: &[u8]| run.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
-
-    let ends_line = |window: &[u8]| matches!(window, [run @ .., b'\n', next] if *next != 0 && is_ascii(run));
-    bytes.windows(RUN_BYTES + 1).any(ends_line) || bytes.last_chunk::<RUN_BYTES>().is_some_and(|run| is_ascii(run))
-}
-
-/// Like [`decode`], for a PEM file. Parsers silently skip a block whose first line is indented, or follows the end of another block
+/// Decodes and tidies a PEM file. Parsers silently skip a block whose first line is indented, or follows the end of another block
 /// without a line break, as in joined files.
 pub fn pem(bytes: &[u8]) -> Vec<u8> {
-    let text = decode(bytes).replace(MARK, "").replace("----------BEGIN ", "-----\n-----BEGIN ");
+    let text = decode(bytes).replace("----------BEGIN ", "-----\n-----BEGIN ");
     text.lines().flat_map(|line| [line.trim(), "\n"]).collect::<String>().into_bytes()
 }
 
@@ -119,37 +105,42 @@ pub fn visible(text: &str) -> Cow<'_, str> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn every_way_to_save_a_text_gives_the_same_text() {
-        let text = "a: 1\n# Jörg’s… \n\nb";
-        for ends in ["\n", "\r\n", "\r"] {
-            let saved = text.replace('\n', ends);
-            assert_eq!(decode(&WINDOWS_1252.encode(&saved).0), text);
-            for saved in [format!("{MARK}{saved}"), saved] {
-                let little: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
-                let big: Vec<u8> = saved.encode_utf16().flat_map(u16::to_be_bytes).collect();
-                assert_eq!([saved.as_bytes(), &little, &big].map(decode), [text; 3]);
-            }
-        }
-        assert_eq!(decode(b"\xef\xbb\xbf\xf6\r\n\xef\xbb\xbf\xc3\xb6\n"), "ö\nö\n", "joined files");
-        let (narrow, line) = ("appended by another shell\n", "\u{feff}written by PowerShell\r\n");
-        let wide: Vec<u8> = line.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let wider: Vec<u8> = line.chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
-        let joined = [&wide, narrow.as_bytes(), &wide].concat();
-        assert_eq!(decode(&joined), format!("written by PowerShell\n{narrow}written by PowerShell\n"));
-        assert_eq!(decode(&wider), "written by PowerShell\n");
+    fn utf16(text: &str) -> [Vec<u8>; 2] {
+        [u16::to_le_bytes, u16::to_be_bytes].map(|bytes| text.encode_utf16().flat_map(bytes).collect())
     }
 
     #[test]
-    fn japanese_in_utf16_is_not_mistaken_for_appended_ascii() {
-        let text = "name: Jörg\n# ありがとうございました\n";
-        let saved = format!("{MARK}{text}");
-        let little: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let big: Vec<u8> = saved.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        assert_eq!([&little[..], &big].map(decode), [text; 2]);
+    fn every_way_to_save_a_text_gives_the_same_text() {
+        let text = "a: 1\n# Jörg’s… ありがとうございました\n\nb";
+        for ends in ["\n", "\r\n", "\r"] {
+            let saved = text.replace('\n', ends);
+            let marked = format!("{MARK}{saved}");
+            let [little, big] = utf16(&marked);
+            for bytes in [saved.as_bytes(), marked.as_bytes(), &little, &big] {
+                assert_eq!(decode_file(bytes).unwrap(), text);
+            }
+        }
+        assert_eq!(decode(format!("{MARK}ö\r\n{MARK}ä\n").as_bytes()), "ö\nä\n", "joined files");
+    }
 
-        for appended in ["appended by another shell\n", "appended without a line break"] {
-            assert!(decode(&[b"\xff\xfea\0\n\0", appended.as_bytes()].concat()).ends_with(appended));
+    #[test]
+    fn western_names_and_passwords_are_read_as_windows_saves_them() {
+        assert_eq!(decode(b"# J\xf6rg\x92s\x85 5 \x80"), "# Jörg’s… 5 €");
+        let words =
+            "Jörg Müller Straße François Ångström Søren Ægir Þór Guðrún Muñoz João città naïve £100 §1 päß ÖÄÜ é";
+        for word in words.split(' ').chain([words]) {
+            for text in [word.to_owned(), format!("{word}:$2y$04$KCS4BpyY8w6O\n"), format!("1;{word};x7{word}9\n")] {
+                let latin_1: Vec<u8> = text.chars().map(|letter| u8::try_from(letter).unwrap()).collect();
+                assert_eq!(decode(&latin_1), text);
+            }
+        }
+    }
+
+    #[test]
+    fn a_file_that_mixes_encodings_gets_a_message_with_the_cause() {
+        let [appended, unmarked] = utf16("appended by PowerShell\r\n");
+        for bytes in [[&b"a: 1\n"[..], &appended].concat(), unmarked] {
+            assert!(decode_file(&bytes).unwrap_err().to_string().contains("save it as UTF-8"));
         }
     }
 

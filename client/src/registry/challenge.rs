@@ -1,5 +1,11 @@
 use crate::Error;
 use http::{HeaderMap, Uri, header::WWW_AUTHENTICATE};
+use http_auth::ChallengeParser;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// The characters that are escaped in the query for a token server. Scopes stay readable in its log.
+const ESCAPED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':').remove(b'/').remove(b',');
 
 /// Login that a registry asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,15 +30,15 @@ impl Challenge {
     /// misses a permission.
     pub(super) fn of(headers: &HeaderMap) -> Option<(Self, bool)> {
         let values = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
-        let all: Vec<_> = values.flat_map(parse).collect();
-        let find = |name: &str| all.iter().find(|(scheme, _)| scheme.eq_ignore_ascii_case(name));
-        let Some((_, parameters)) = find("bearer") else { return find("basic").map(|_| (Self::Basic, false)) };
+        let all: Vec<_> = values.flat_map(|value| ChallengeParser::new(value).map_while(Result::ok)).collect();
+        let find = |name: &str| all.iter().find(|challenge| challenge.scheme.eq_ignore_ascii_case(name));
+        let Some(challenge) = find("bearer") else { return find("basic").map(|_| (Self::Basic, false)) };
         let get = |name: &str| {
-            let found = parameters.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
-            found.map(|(_, value)| value.as_str()).unwrap_or_default()
+            let found = challenge.params.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+            found.map(|(_, value)| value.to_unescaped()).unwrap_or_default()
         };
         let scopes = get("scope").split_whitespace().map(str::to_owned).collect();
-        let bearer = Bearer { realm: get("realm").to_owned(), service: get("service").to_owned(), scopes };
+        let bearer = Bearer { realm: get("realm"), service: get("service"), scopes };
         Some((Self::Bearer(bearer), get("error") == "insufficient_scope"))
     }
 }
@@ -53,71 +59,17 @@ impl Bearer {
     pub(super) fn uri(&self) -> Result<Uri, Error> {
         let service = (!self.service.is_empty()).then_some(("service", &self.service));
         let scopes = self.scopes.iter().map(|scope| ("scope", scope));
-        let pairs: Vec<_> =
-            service.into_iter().chain(scopes).map(|(name, value)| format!("{name}={}", escape(value))).collect();
+        let pairs: Vec<_> = service
+            .into_iter()
+            .chain(scopes)
+            .map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, ESCAPED)))
+            .collect();
         let separator = if self.realm.contains('?') { '&' } else { '?' };
         match format!("{}{separator}{}", self.realm, pairs.join("&")).parse::<Uri>() {
             Ok(uri) if matches!(uri.scheme_str(), Some("http" | "https")) => Ok(uri),
             _ => Err(Error::Address { url: self.realm.clone(), reason: "it is not the URL of a token server" }),
         }
     }
-}
-
-/// Encodes a query value.
-fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for &byte in text.as_bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b':' | b'/' | b',' => {
-                out.push(char::from(byte));
-            }
-            _ => out.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    out
-}
-
-/// A scheme and its parameters.
-type Parsed<'a> = (&'a str, Vec<(&'a str, String)>);
-
-/// Splits a `WWW-Authenticate` header, which can contain several challenges: a word followed by `=` is a parameter, any other
-/// is the scheme of the next challenge.
-fn parse(mut text: &str) -> Vec<Parsed<'_>> {
-    let mut found: Vec<Parsed<'_>> = Vec::new();
-    loop {
-        text = text.trim_start_matches([' ', '\t', ',']);
-        let (word, rest) = text.split_at(text.find(['=', ' ', '\t', ',']).unwrap_or(text.len()));
-        if word.is_empty() {
-            return found;
-        }
-        let Some(rest) = rest.strip_prefix('=') else {
-            found.push((word, Vec::new()));
-            text = rest;
-            continue;
-        };
-        let (value, rest) = value(rest);
-        text = rest;
-        let Some((_, parameters)) = found.last_mut() else { return found };
-        parameters.push((word, value));
-    }
-}
-
-/// Splits off the value of a parameter, which may be quoted.
-fn value(text: &str) -> (String, &str) {
-    let Some(quoted) = text.strip_prefix('"') else {
-        let (value, rest) = text.split_at(text.find([' ', '\t', ',']).unwrap_or(text.len()));
-        return (value.to_owned(), rest);
-    };
-    let mut value = String::new();
-    let mut letters = quoted.char_indices();
-    while let Some((at, letter)) = letters.next() {
-        match letter {
-            '"' => return (value, &quoted[at + 1..]),
-            '\\' => value.extend(letters.next().map(|(_, letter)| letter)),
-            _ => value.push(letter),
-        }
-    }
-    (value, "")
 }
 
 #[cfg(test)]
@@ -143,6 +95,29 @@ mod tests {
         let bare = Bearer { realm: "https://auth.example/x?y=1".into(), scopes: vec!["a".into()], ..bearer.clone() };
         assert!(bare.uri().expect("a URL").to_string().starts_with("https://auth.example/x?y=1&service="));
         assert!(Bearer { realm: "auth.example/token".into(), ..bearer }.uri().is_err());
+    }
+
+    #[test]
+    fn the_challenges_of_well_known_registries_are_read() {
+        for (header, realm, service) in [
+            (
+                r#"Bearer realm="https://auth.hub.test/token",service="hub.test""#,
+                "https://auth.hub.test/token",
+                "hub.test",
+            ),
+            (
+                r#"Bearer realm="https://h.test/service/token", service="harbor-registry""#,
+                "https://h.test/service/token",
+                "harbor-registry",
+            ),
+            (r#"Bearer realm="https://g.test/v2/token",service=g.test"#, "https://g.test/v2/token", "g.test"),
+            (r#"Bearer realm="https://q.test/v2/auth",service="q.test",scope="""#, "https://q.test/v2/auth", "q.test"),
+            (r#"Bearer realm="https://a.test/token""#, "https://a.test/token", ""),
+        ] {
+            let bearer = Bearer { realm: realm.into(), service: service.into(), scopes: Vec::new() };
+            assert_eq!(of(&[header]), Some((Challenge::Bearer(bearer), false)), "{header}");
+        }
+        assert_eq!(of(&[r#"Basic realm="https://1.ecr.test/",service="ecr.test""#]), Some((Challenge::Basic, false)));
     }
 
     #[test]

@@ -94,7 +94,10 @@ impl Htpasswd {
     pub(crate) fn open(path: &Path, parallel: usize) -> anyhow::Result<Self> {
         let own = path.to_owned();
         let users = Watched::open(vec![path.to_owned()], FILE_BYTES_MAX, move |files| {
-            files.parse_text(&own, |text| Ok(Hashes::parse(text))).context("cannot read the password file")
+            // A line in another encoding must not keep the old file in force, with a user who was removed.
+            files
+                .parse(&own, |bytes| Ok(Hashes::parse(&flotilla_client::text::decode(bytes))))
+                .context("cannot read the password file")
         })?;
         Ok(Self { users: OnDemand::new(users), checks: PasswordChecks::new(parallel) })
     }
@@ -146,7 +149,7 @@ impl Hashes {
             warn!(
                 ignored,
                 "ignoring line {lines}{more} of the password file: expected `user:bcrypt-hash` (htpasswd -B), with a cost of \
-                 at most {COST_MAX}"
+                 at most {COST_MAX}, and one encoding for the whole file, such as UTF-8"
             );
         }
 

@@ -80,8 +80,8 @@ pub fn manual() -> String {
          | `access`, `auth`, `http.tls` or `clientcas` is empty | The node logs a warning. |\n\n\
          `flotillactl status` also reports each warning about a misspelled key as a problem.\n\n\
          ## Files\n\n\
-         The configuration file and the text files that it refers to can be encoded in UTF-8, UTF-16 or Latin-1 \
-         (Windows-1252), with or without a byte order mark, and with any style of line ending. A file that \
+         The configuration file and the text files that it refers to can be encoded in UTF-8, in UTF-16 with a \
+         byte order mark, or in Latin-1 (Windows-1252), with any style of line ending. Each file must use one encoding. A file that \
          exceeds its size limit is rejected. If a file changes and the new version cannot be loaded, the node \
          continues to use the previous version, and `flotillactl status` reports a problem.\n\n\
          | File | Limit |\n\

@@ -56,13 +56,13 @@ impl Contents {
         parsed.with_context(|| path.display().to_string())
     }
 
-    /// Like [`Contents::parse`], for a text in any encoding that [`text::decode`] knows.
+    /// Parses one of the files as text.
     pub(crate) fn parse_text<T>(
         &self,
         path: &Path,
         parse: impl FnOnce(&str) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        self.parse(path, |bytes| parse(&text::decode(bytes)))
+        self.parse(path, |bytes| parse(&text::decode_file(bytes)?))
     }
 
     pub(crate) fn fingerprint(&self) -> Fingerprint {

@@ -106,12 +106,7 @@ fn check_round_trip(name: &str, salt: &str, comment: &str) {
     };
     let mut exports = vec![csv(',', "\n").into_bytes(), format!("\u{feff}sep=;\r\n{}", csv(';', "\r\n")).into_bytes()];
 
-    // A character that contains the byte of a line break can make `text::decode` take the ones before it for appended ASCII.
-    let utf16 = Vec::from_iter(format!("\u{feff}{}", csv('\t', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes));
-    let is_ambiguous = utf16.chunks(2).any(|unit| unit.contains(&b'\n') && unit != b"\n\0");
-    if !is_ambiguous {
-        exports.push(utf16);
-    }
+    exports.push(Vec::from_iter(format!("\u{feff}{}", csv('\t', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes)));
 
     // psql's table has no quoting.
     if !rows[1].concat().contains(['|', '\r', '\n']) {

@@ -29,7 +29,7 @@ fn read_stdin() -> anyhow::Result<String> {
     let mut bytes = Vec::new();
     io::stdin().take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
     ensure!(bytes.len() as u64 <= BYTES_MAX, "the list is too large: the limit is {} MiB", BYTES_MAX >> 20);
-    Ok(text::decode(&bytes))
+    Ok(text::decode_file(&bytes)?)
 }
 
 fn parse(text: &str) -> anyhow::Result<BTreeSet<String>> {

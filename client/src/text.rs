@@ -51,26 +51,30 @@ fn read_limited(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
 /// Decodes text as a browser does: by its byte order mark, or else as UTF-8 or the legacy encoding that fits best. Each line break
 /// becomes `\n`, and the marks of joined files are removed.
 pub fn decode(bytes: &[u8]) -> String {
-    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    detector.feed(bytes, true);
-    // A Western domain makes Windows-1252 the answer unless the text clearly has another script.
-    let encoding: &Encoding = detector.guess(Some(b"de"), Utf8Detection::Allow);
-    let (text, ..) = encoding.decode(bytes);
-    text.replace("\r\n", "\n").replace('\r', "\n").replace(MARK, "")
+    decode_lossily(bytes).0
 }
 
 /// Decodes a file that must be text as a whole.
 ///
 /// # Errors
-/// If it has zero bytes. A parser could only call the result nonsense.
+/// If some of its bytes are no text in that encoding.
 pub fn decode_file(bytes: &[u8]) -> io::Result<String> {
-    let text = decode(bytes);
-    if text.contains('\0') {
-        let reason =
-            "the text has zero bytes, so it mixes encodings or is UTF-16 without a byte order mark: save it as UTF-8";
+    let (text, has_errors) = decode_lossily(bytes);
+    if has_errors || text.contains('\0') {
+        let reason = "the text mixes encodings, or is UTF-16 without a byte order mark: save it as UTF-8";
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
     Ok(text)
+}
+
+/// Also returns true if it has replaced invalid bytes.
+fn decode_lossily(bytes: &[u8]) -> (String, bool) {
+    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+    detector.feed(bytes, true);
+    // A Western domain makes Windows-1252 the answer unless the text clearly has another script.
+    let encoding: &Encoding = detector.guess(Some(b"de"), Utf8Detection::Allow);
+    let (text, _, has_errors) = encoding.decode(bytes);
+    (text.replace("\r\n", "\n").replace('\r', "\n").replace(MARK, ""), has_errors)
 }
 
 /// Decodes and tidies a PEM file. Parsers silently skip a block whose first line is indented, or follows the end of another block
@@ -139,7 +143,7 @@ mod tests {
     #[test]
     fn a_file_that_mixes_encodings_gets_a_message_with_the_cause() {
         let [appended, unmarked] = utf16("appended by PowerShell\r\n");
-        for bytes in [[&b"a: 1\n"[..], &appended].concat(), unmarked] {
+        for bytes in [[&b"a: 1\n"[..], &appended].concat(), unmarked, b"\xef\xbb\xbfa: J\xf6rg\n".to_vec()] {
             assert!(decode_file(&bytes).unwrap_err().to_string().contains("save it as UTF-8"));
         }
     }

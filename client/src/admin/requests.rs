@@ -2,7 +2,7 @@
 
 use super::{Error, Node};
 use flotilla_proto::admin::{
-    Collect, Collected, Collection, Deleted, Status, Undeleted, Verification, Verify, Why,
+    Collect, Collected, Collection, Deleted, Status, Undeleted, Verification, Why,
     ask::{DeleteRepository, Explain, GetCollection, GetStatus, GetTrash, GetVerification, SetCollection, Undelete},
 };
 
@@ -49,11 +49,6 @@ pub async fn undelete_manifest(node: &Node, repository: &str, digest: &str) -> R
 /// Deletes a repository with all its content.
 pub async fn delete_repository(node: &Node, name: &str) -> Result<(), Error> {
     node.ask(DeleteRepository { name: name.to_owned() }).await.map(drop)
-}
-
-/// Starts a verification.
-pub async fn start_verification(node: &Node, verify: Verify) -> Result<Verification, Error> {
-    node.ask(verify).await
 }
 
 /// Progress of the current verification, or result of the last one.

@@ -276,11 +276,6 @@ impl Project {
 }
 
 impl Api {
-    /// False if the login may not list some project. See [`Settings::hidden_project`].
-    pub async fn sees_all_projects(&self) -> Result<bool, Error> {
-        Ok(self.settings().await?.hidden_project().is_none())
-    }
-
     /// Reads all but the details of the projects. Harbor refuses the list of users for a wrong password, and for an ordinary user.
     pub async fn settings(&self) -> Result<Settings, Error> {
         let system: Value = self.get("/systeminfo").await?;

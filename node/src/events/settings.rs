@@ -39,7 +39,7 @@ impl EventSettings {
 impl Setting for EventSettings {
     const NAME: &'static str = "event_settings";
     const WHAT: &'static str = "sections events and notifications";
-    /// Changes from before have no events. But a leader with another configuration, or of an older version, never writes them.
+    /// Changes from before have no events. But a leader with another configuration never writes them.
     const WAIT_MAX: Option<Duration> = Some(Duration::from_secs(5));
     type Command = wire::ConfigureEvents;
 

@@ -1,7 +1,7 @@
 use super::*;
 use crate::blobstore::memory::Memory;
 use crate::config::{Check, Checked, HttpService};
-use crate::stores::roles::Stores;
+use crate::{blobstore::BlobStore as _, stores::roles::Stores};
 use bytes::Bytes;
 use std::{
     path::PathBuf,

@@ -122,12 +122,12 @@ impl Node {
     async fn await_minimum_level(&self) {
         while !self.raft.has_minimum_level() {
             // An empty node learns the members only from the log, and any node may have missed one at its start.
-            if let Some(reason) = self.raft.outdated_member() {
+            if let Some(reason) = self.raft.old_member_reason() {
                 warn!("starting again to wait outside the cluster: {reason}");
                 self.lifecycle.restart();
                 return std::future::pending().await;
             }
-            self.say(Readiness::Starting("raising the feature level".into()));
+            self.say(Readiness::Starting(self.raft.obstacle().unwrap_or_else(|| "raising the feature level".into())));
             tokio::time::sleep(POLL).await;
         }
     }

@@ -172,9 +172,6 @@ pub(crate) struct Host {
     pub parts: SetOnce<Parts>,
 }
 
-/// Returns the reason why a node does not serve clients, or why their pushes are not safe.
-pub(crate) type Problem = Box<dyn Fn() -> Option<String> + Send + Sync>;
-
 /// Parts that run once the node has an id.
 pub(crate) struct Parts {
     /// openraft and its stores.

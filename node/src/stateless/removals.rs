@@ -1,7 +1,7 @@
 //! Passes the feed of removed blobs from the members to the blob cache of a stateless node (`blobcache::removals`).
 //!
 //! The node asks for `/readyz?removals=CURSOR`. That needs no login, so the answer has no digests or exact sizes, but only the ids
-//! of offers and their numbers of blocks. A member of an earlier release answers as to any probe, which the node ignores.
+//! of offers and their numbers of blocks. A member of the previous release answers as to any probe, which the node ignores.
 
 use super::{
     Error, StatelessNode,

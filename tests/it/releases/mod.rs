@@ -139,12 +139,9 @@ async fn complete_upgrade(cluster: &Cluster, release: Release, upload: &str) {
     content::finish_upload(&cluster.client(), upload).await;
     assert_eq!(answer(node, &["gc", "status"]).await["mode"], "on");
 
-    // Only data from before all feature levels has no release to go back to.
-    if release.feature_level > 1 {
-        assert_eq!(answer(node, &["status"]).await["feature_level"], MINIMUM_LEVEL);
-        until_problem(node, "flotillactl cluster upgrade").await;
-        node.ask(&["cluster", "upgrade"]).await;
-    }
+    assert_eq!(answer(node, &["status"]).await["feature_level"], MINIMUM_LEVEL);
+    until_problem(node, "flotillactl cluster upgrade").await;
+    node.ask(&["cluster", "upgrade"]).await;
     wait_for("the feature level of this version", LIMIT, || async {
         (answer(node, &["status"]).await["feature_level"] == FEATURE_LEVEL).then_some(())
     })

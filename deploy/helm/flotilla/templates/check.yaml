@@ -38,13 +38,7 @@ spec:
         {{- include "flotilla.withoutData" . | nindent 8 }}
       containers:
         {{- if and (include "flotilla.isCluster" .) (ne (toString .Values.checkStore) "false") }}
-        # The image of version 0.2.0 lacks the option.
-        - command:
-            - sh
-            - -c
-            - flotilla config check --help | grep -q -e --running || set --; exec flotilla config check "$@"
-            - sh
-          args: [--running, "{{ include "flotilla.peers" . }}:5001"]
+        - command: [flotilla, config, check, --running, "{{ include "flotilla.peers" . }}:5001"]
         {{- else }}
         - command: [flotilla, config, check]
         {{- end }}

@@ -1,4 +1,4 @@
-//! Every rule of `apply` that depends on the feature level.
+//! The conditions in `apply` that depend on the feature level.
 //!
 //! These conditions are data format, and stay even if no node serves at their level any more. Each log begins at level 1, and old
 //! entries are applied again: at a start, on a new node, and in a restore. An entry must then write what it wrote in the release that
@@ -34,7 +34,8 @@ pub(super) const USAGE_COUNTERS: Since = Since(4);
 
 /// An index finds the repositories that have a digest.
 pub(crate) const DIGEST_INDEX: Since = Since(5);
-/// Every removal passes the trash, and names its cause. Below, only that of retention does.
+/// Collection and the deletion of a repository use the trash too, and every removal lasts for `undo`. With that came the rules
+/// behind `Machine::has_removal_level`, for usage, referrers tags, adopted tags and the breaker.
 pub(super) const ALL_REMOVALS_USE_TRASH: Since = Since(5);
 /// An operator can choose a side for an adopted name.
 pub(super) const ADOPTION_CHOICES: Since = Since(5);
@@ -59,14 +60,14 @@ pub(super) const UNKNOWN_PUSH_TIMES: Since = Since(6);
 pub(super) const PULLED_PLATFORM_KEEPS_INDEX: Since = Since(6);
 /// Confirmed retention rules go on after other deletions have tripped the breaker.
 pub(super) const RETENTION_PASSES_BREAKER: Since = Since(6);
-/// The limits in the document of a namespace are enforced even if the policy has none.
+/// Uploads without a manifest count as usage where only the document of a namespace has limits.
 pub(super) const LIMITS_OF_DOCUMENTS: Since = Since(6);
 
 /// The activity of a namespace tells an edit of a robot from other changes.
 pub(super) const ROBOT_EDITS_IN_ACTIVITY: Since = Since(7);
 /// The activity of a namespace records the URL of the registry.
 pub(super) const URL_IN_ACTIVITY: Since = Since(7);
-/// The state has records of purges.
+/// A restore keeps the records of the purges that it repeats.
 pub(super) const PURGE_RECORDS: Since = Since(7);
 
 /// Manifests reference their foreign layers.

@@ -20,7 +20,7 @@ type Slot = (bool, Kind);
 const SLOTS: [Slot; 4] = [(false, Kind::Other), (false, Kind::Pull), (true, Kind::Other), (true, Kind::Pull)];
 
 impl Upstream {
-    /// Name of a pause in the state. Earlier versions only know the first one.
+    /// Name of a pause in the state.
     fn key(&self, slot: Slot) -> String {
         let suffix = match slot {
             (false, Kind::Other) => "",

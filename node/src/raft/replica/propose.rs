@@ -100,7 +100,7 @@ fn new_operation(replica: &Replica, request: Option<RequestInfo>, command: Comma
 }
 
 /// Waits until the cluster has the minimum feature level. Fails if the command needs a higher one, which the cluster lacks.
-async fn await_level(replica: &Replica, command: &Command, deadline: Instant) -> Result<(), Error> {
+async fn ensure_level(replica: &Replica, command: &Command, deadline: Instant) -> Result<(), Error> {
     if matches!(command, Command::RaiseFeatureLevel(_)) {
         return Ok(());
     }
@@ -173,7 +173,7 @@ impl Proposer {
         command: Command,
         deadline: Instant,
     ) -> Result<Outcome, Error> {
-        await_level(&self.replica, &command, deadline).await?;
+        ensure_level(&self.replica, &command, deadline).await?;
         let request = request.map(|request| RequestInfo { node: self.replica.me.node_id, ..request });
         let may_revoke = command.may_revoke();
         let operation = new_operation(&self.replica, request, command);

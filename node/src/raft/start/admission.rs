@@ -21,7 +21,7 @@ use crate::raft::{
     quorum,
     replica::{
         compare::{self, Agreement, DIVERGED, Heard},
-        feature_level::Versions,
+        feature_level::SupportedLevels,
         old_disk::first_vote,
         opened::{Opened, Soundness},
         step::{Log, Role, Step, step},
@@ -132,7 +132,7 @@ impl Check<'_> {
         if quorum::is_majority(ahead, heard.len()) {
             return Err(Error::Newer("the cluster".to_owned()));
         }
-        if let Some(reason) = self.outdated_member(heard).map_err(unreadable)? {
+        if let Some(reason) = self.old_member_reason(heard).map_err(unreadable)? {
             let wait = Wait { is_for_others: true, ..Wait::because(reason) };
             if self.host.wait.get().is_none_or(|before| *before != wait) {
                 tracing::warn!("this node has changed nothing, and serves nothing: {}", wait.reason);
@@ -165,11 +165,11 @@ impl Check<'_> {
         Ok(self.agreement.dispute().map(|reason| Wait::with_remedies(reason, [Remedy::StartNodes])))
     }
 
-    fn outdated_member(&self, heard: &BTreeMap<u64, Heard>) -> io::Result<Option<String>> {
+    fn old_member_reason(&self, heard: &BTreeMap<u64, Heard>) -> io::Result<Option<String>> {
         let Opened { me, membership, state, .. } = &**self.opened;
         let answers = heard.iter().map(|(id, heard)| (*id, heard.answer.clone())).collect();
-        let versions = Versions { me: me.node_id, membership: membership.clone(), answers };
-        Ok(versions.outdated_member(state.feature_level()?))
+        let supported = SupportedLevels { me: me.node_id, membership: membership.clone(), answers };
+        Ok(supported.old_member_reason(state.feature_level()?))
     }
 
     /// Address of this node in the membership, if it has another one now.

@@ -15,7 +15,7 @@ pub use status::{Measured, Vitals};
 use super::{
     error::{Error, Failure, not_yet},
     handlers::Answerer,
-    host::{Host, Parts, Problem, Sources},
+    host::{Host, Parts, Sources},
     metrics::Metrics,
     net::{peers::Peers, tls::Tls},
     offline,
@@ -225,11 +225,6 @@ impl RaftStore {
     /// Closes the fence until the next start, because the archive has another entry than this node at `index`, or a later one.
     pub fn set_diverged(&self, index: u64) {
         self.host.conflict.store(Some(Arc::new(admission::diverged(index))));
-    }
-
-    /// Adds a function that finds a problem of this node. The other nodes show it in their status.
-    pub fn report_problems(&self, problem: Problem) {
-        self.host.problems.register(kinds::NODE, problem);
     }
 
     /// Sets the results of drills that this node passes on to the others.

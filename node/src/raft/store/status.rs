@@ -232,9 +232,9 @@ impl RaftStore {
     }
 
     /// The reason why this node should not have started Raft, if a member is too old for that level.
-    pub(crate) fn outdated_member(&self) -> Option<String> {
+    pub(crate) fn old_member_reason(&self) -> Option<String> {
         let replica = &self.host.parts()?.replica;
-        feature_level::Versions::of(replica).outdated_member(replica.state.feature_level().ok()?)
+        feature_level::SupportedLevels::of(replica).old_member_reason(replica.state.feature_level().ok()?)
     }
 
     /// True if this node does not ask that member at present.

@@ -175,7 +175,11 @@ mod tests {
         assert_eq!(judge(Unproven, false, &[leader(Unproven, true), voter(Unproven, true)]), Unproven);
         assert_eq!(judge(Unproven, true, &[voter(Unproven, true), voter(Unproven, false)]), Proven);
         assert_eq!(judge(Unproven, true, &[voter(Unproven, false)]), Outvoted);
-        assert_eq!(judge(Unproven, false, &[leader(Exempt, None)]), Proven, "an older version cannot decide");
+        assert_eq!(
+            judge(Unproven, false, &[leader(Exempt, None)]),
+            Proven,
+            "a leader that cannot write a proof cannot decide"
+        );
     }
 
     #[test]

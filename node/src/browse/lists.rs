@@ -79,9 +79,9 @@ impl Browser {
             {
                 let usage = view.usage(path)?;
                 let quota = registry.rules(view, &folder)?.quota(path);
-                // The namespace also has the repository with its own name.
-                namespace =
-                    (usage.own_bytes == 0 || scope.contains(path)).then_some(Namespace { used: usage.bytes, quota });
+                // The namespace also has the repository with its own name, which may be hidden from the caller.
+                let hidden_bytes = if scope.contains(path) { 0 } else { usage.own_bytes };
+                namespace = Some(Namespace { used: usage.bytes.saturating_sub(hidden_bytes), quota });
             }
             Ok(Repositories { totals, namespace, folders, more_folders, repositories, order, next, place })
         })

@@ -1,8 +1,11 @@
 use super::*;
 use crate::blobstore::memory::Memory;
 use crate::config::{Check, Checked, HttpService};
-use crate::{blobstore::BlobStore as _, stores::roles::Stores};
-use bytes::Bytes;
+use crate::{
+    raft::ClusterState,
+    stores::{marker::Marker, roles::Stores},
+};
+use flotilla_proto::wire::metadata as wire;
 use std::{
     path::PathBuf,
     sync::atomic::{AtomicU16, AtomicUsize},
@@ -25,6 +28,15 @@ fn running(check: Option<(&str, Checked, u32)>, store: Option<u32>, blobs: &Memo
     let monitors = Monitors::new(Stores::single(Arc::new(blobs.clone())));
     let (health, lifecycle) = (Health::default(), Lifecycle::new());
     health.run(Checks::new(&config, "s3", &monitors).unwrap(), &lifecycle);
+    if store.is_some() {
+        tokio::spawn(async move {
+            let mut rounds = tokio::time::interval(Duration::from_millis(5));
+            loop {
+                rounds.tick().await;
+                monitors.check(monitors.stores().primary_id(), &ClusterState::default()).await;
+            }
+        });
+    }
     (health, lifecycle)
 }
 
@@ -160,7 +172,7 @@ async fn the_store_is_shown_and_does_not_take_the_node_out() {
     let found = ("storagedriver_s3".to_owned(), "the marker flotilla.json is missing".to_owned());
     assert_eq!(messages(&health), [found]);
     assert!(!health.is_out() && health.kinds_out().is_empty());
-    blobs.write_marker(Bytes::from_static(b"{}")).await.unwrap();
+    Marker::from(wire::Store::default()).write(&blobs).await.unwrap();
     until("the recovery", || health.failures().is_empty()).await;
 }
 

@@ -9,6 +9,7 @@ use super::{
     site::PASSWORD,
 };
 use flotilla_client::admin;
+use flotilla_proto::admin::access::ImportRobot;
 use http::Method;
 use serde_json::{Value, json};
 

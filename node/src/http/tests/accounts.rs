@@ -278,11 +278,12 @@ async fn the_page_shows_a_secret_once_and_asks_before_it_ends_one() {
             .await;
         String::from_utf8_lossy(&answer.expect(status).body).into_owned()
     };
-    let refused = post("robots", "name=%3Cb%3E&allow=pay%2F**%3Apull", 400).await;
+    let refused = post("robots", "name=%3Cb%3E&repositories=pay%2F**&right=pull", 400).await;
     for kept in [r#"value="&lt;b&gt;""#, r#"value="pay/**""#, r#"value="pull" checked"#] {
         assert!(refused.contains(kept), "{refused}");
     }
-    let page = post("robots", "name=mine&allow=pay%2Fapi%3Apull%2C+push+pay%2Fx%3Apull&life=1h", 200).await;
+    let page =
+        post("robots", "name=mine&repositories=pay%2Fapi&right=pull&right=push&pulls=pay%2Fx&life=1h", 200).await;
     let secret = &page[page.find("flotilla_robot_").unwrap()..][..79];
     let list = stage.cluster.send(Method::GET, "/ui/-/robots", &[("cookie", &cookie)], "").await.expect(200).body;
     let list = String::from_utf8_lossy(&list);

@@ -230,7 +230,7 @@ impl Monitors {
     }
 
     /// Reads the marker, and publishes the result.
-    pub(in crate::stores) async fn check(&self, id: StoreId, cluster: &ClusterState) {
+    pub(crate) async fn check(&self, id: StoreId, cluster: &ClusterState) {
         let record = cluster.store.clone().unwrap_or_default();
         self.stores.set_record(record.clone());
         let swaps = self.stores.roles().swaps;

@@ -49,7 +49,7 @@ impl Stage {
         for command in [delete, create] {
             self.cluster.metadata.apply(Command::SetRobot(command)).unwrap();
         }
-        basic(&format!("robot:{name}"), secret.as_str().unwrap())
+        basic(name, secret.as_str().unwrap())
     }
 
     async fn rotate(&self, authorization: &str, name: &str) -> Answer {

@@ -128,7 +128,7 @@ impl Entries {
             }
             let mut fields = line.split(':');
             match fields.next().zip(fields.next().map(str::trim)) {
-                Some((user, hash)) if is_hash(hash) => {
+                Some((user, hash)) if is_hash(hash) && !user.contains(char::REPLACEMENT_CHARACTER) => {
                     entries.hashes.insert(user.to_owned(), hash.to_owned());
                 }
                 Some(_) | None => entries.ignored_lines.push(number),
@@ -219,6 +219,16 @@ mod tests {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(text.as_bytes()).unwrap();
         file
+    }
+
+    #[test]
+    fn a_name_in_another_encoding_than_the_file_counts_as_an_ignored_line() {
+        let text = flotilla_client::text::decode(b"\xef\xbb\xbfann:hash\nj\xfcrg:hash\n");
+        let entries = Entries::parse(&text, |hash| hash == "hash");
+        assert_eq!(
+            (Vec::from_iter(entries.hashes.into_keys()), entries.ignored_lines),
+            (vec!["ann".to_owned()], vec![2])
+        );
     }
 
     #[tokio::test]

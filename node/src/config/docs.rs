@@ -73,8 +73,7 @@ pub fn manual() -> String {
          rules are in effect, it starts with a warning. |\n\
          | `ldap`, `oidc` or `workloads` is misspelled or incorrectly indented | The node does not start. If \
          another source of users is configured, it starts with a warning. |\n\
-         | `auth`, `http.tls` or `clientcas` is misspelled or incorrectly indented | The node starts with a \
-         warning, because registry:2 also accepts such a file. The misspelled setting has no effect. |\n\
+         | `auth`, `http.tls` or `clientcas` is misspelled or incorrectly indented | The node does not start. |\n\
          | Any other section is misspelled or incorrectly indented, such as `bakup` | The node logs a warning, \
          unless the file also contains the correct section. |\n\
          | `access`, `auth`, `http.tls` or `clientcas` is empty | The node logs a warning. |\n\n\

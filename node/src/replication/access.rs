@@ -116,7 +116,8 @@ impl Course {
         let home: AccessCopy = self.source.site()?.ask(Kind::GetAccess(self.get_access())).await?;
         let standby: AccessCopy = target.ask(Kind::GetAccess(self.get_access())).await?;
         if !home.has_level_7 || !standby.has_level_7 {
-            return Ok(Some(format!(
+            // Not a hold: an error is retried, so revocations arrive as soon as that site is upgraded.
+            return Err(Error::Invalid(format!(
                 "the other site is below feature level 7: upgrade it to {PREVIOUS_RELEASE} and run flotillactl cluster upgrade \
                  there, or upgrade it to this version"
             )));

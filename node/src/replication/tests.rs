@@ -247,7 +247,7 @@ async fn no_access_is_copied_with_a_site_below_level_7() {
     let target = End::local(&Sites::new(standby.registry.clone()), &rule("to: 'http://other.test'"), &standby.pairing);
     let course = Course { target, ..link.course(pairings, 0).unwrap() };
 
-    let reason = course.copy_access(true).await.unwrap().unwrap();
+    let reason = course.copy_access(true).await.unwrap_err().to_string();
     assert!(reason.contains("the other site is below feature level 7: upgrade it"), "{reason}");
     assert_eq!(standby.store.view().unwrap().policy().unwrap(), None);
 

@@ -16,6 +16,9 @@ const REPLACED: [&str; 1] = ["json flotillactl why: .places[].manifest.tags[] st
 /// Operations of the API that others have replaced. The changelog must say which.
 const MERGED: [&str; 5] =
     ["AddHarborWebhook", "FindAffected", "GetRecentEvents", "ImportHarborRobot", "SearchActivity"];
+/// Schemas that only one of those operations had.
+const MERGED_SCHEMAS: [(&str, &str); 2] =
+    [("schema OpAffected.", "FindAffected"), ("schema OpImportRobot.", "ImportHarborRobot")];
 /// Fields that are only there at some moments.
 const PASSING: [&str; 1] = ["oldest_due_ms"];
 
@@ -31,7 +34,9 @@ async fn every_interface_of_each_release_is_still_there() {
 }
 
 fn has_upgrade_step(line: &str) -> bool {
-    let Some(name) = MERGED.into_iter().find(|name| line.contains(name)) else { return false };
+    let by_name = MERGED.into_iter().find(|name| line.contains(name));
+    let by_schema = MERGED_SCHEMAS.into_iter().find_map(|(schema, name)| line.starts_with(schema).then_some(name));
+    let Some(name) = by_name.or(by_schema) else { return false };
     fs::read_to_string(root().join("CHANGELOG.md")).unwrap().contains(&format!("| `{name}` |"))
 }
 

@@ -175,23 +175,20 @@ async fn the_data_of_each_release_opens() {
 
 #[tokio::test]
 async fn the_data_of_each_release_opens_without_the_disk_of_one_member() {
-    for release in RELEASES {
+    // Format 1 needs an empty node at the recorded address, so `history::older` tests it with a running release.
+    for &release in &RELEASES[1..] {
         println!("{release}");
         let (mut cluster, upload) = unpack(release, 3);
         fs::remove_dir_all(&cluster.nodes[1].data).unwrap();
 
-        // A conversion of format 1 must hear from every address.
-        let first: &[usize] = if release == RELEASES[0] { &[0, 1, 2] } else { &[0, 2] };
-        first.iter().for_each(|number| cluster.nodes[*number].start().unwrap());
-        for node in first.iter().map(|number| &cluster.nodes[*number]) {
+        [0, 2].into_iter().for_each(|number| cluster.nodes[number].start().unwrap());
+        for node in [&cluster.nodes[0], &cluster.nodes[2]] {
             wait_for("a ready node", LIMIT, || async { node.is_ready().await.then_some(()) }).await;
         }
         check_indexes(&cluster.nodes[0]).await;
         content::finish_upload(&cluster.nodes[2].client(), &upload).await;
 
-        if !cluster.nodes[1].is_running() {
-            cluster.restart(1).await.unwrap();
-        }
+        cluster.restart(1).await.unwrap();
         check(&cluster.nodes[1].client()).await;
     }
 }

@@ -466,7 +466,7 @@ async fn join(replica: &Replica, caller: NodeInfo, node_id: u64) -> Result<Optio
         Some(_) => return Err("no node id was allocated".to_owned()),
         None => return Ok(None),
     };
-    compaction::prepare_join(&replica.raft, &replica.state).await;
+    compaction::prepare_join(&replica.raft, &replica.log, &replica.state).await;
     replica.raft.add_learner(id, caller.clone(), false).await.map_err(|error| error.to_string())?;
     tracing::info!(raft.node = id, "disk {} joins as node {id} at {}", caller.disk_id, caller.address);
     Ok(Some(id))

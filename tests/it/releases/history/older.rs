@@ -108,3 +108,42 @@ async fn an_update_from_the_previous_release_at_a_lower_level_completes_under_lo
         complete_upgrade(&cluster, release, &upload).await;
     }
 }
+
+#[tokio::test]
+#[ignore = "needs releases"]
+async fn a_disk_is_replaced_after_an_older_release_has_deleted_a_robot() {
+    let release = older_releases().last().unwrap();
+    let mut cluster = prepare(Cluster::builder(), 3);
+    filled(&mut cluster, release).await;
+    let open = json!({"rules": [{"repositories": ["**"], "users": ["$all"], "rights": ["push"]}]});
+    crate::access::apply(&cluster.nodes[0], open.to_string()).await;
+    cluster.nodes[0].ask(&["robot", "create", "gone", "--allow", "team/**:pull"]).await;
+    cluster.nodes[0].ask(&["robot", "delete", "gone"]).await;
+    cluster.wait_equal_hash().await;
+    for node in &mut cluster.nodes {
+        start_this_version(node).await;
+    }
+    cluster.wait_ready().await;
+
+    cluster.nodes[2].stop().await.unwrap();
+    fs::remove_dir_all(&cluster.nodes[2].data).unwrap();
+    cluster.restart(2).await.unwrap();
+    cluster.nodes[2].wait_healthy().await;
+    cluster.wait_equal_hash().await;
+    assert!(!cluster.nodes[2].log_text().contains("different history"));
+}
+
+#[tokio::test]
+#[ignore = "needs releases"]
+async fn format_1_is_converted_without_the_disk_of_one_member() {
+    let mut cluster = prepare(Cluster::builder(), 3);
+    let upload = filled(&mut cluster, RELEASES[0]).await;
+    for node in &mut cluster.nodes {
+        node.stop().await.unwrap();
+        node.program = server();
+    }
+    fs::remove_dir_all(&cluster.nodes[1].data).unwrap();
+
+    start_all(&mut cluster).await;
+    complete_upgrade(&cluster, RELEASES[0], &upload).await;
+}

@@ -5,7 +5,11 @@ mod tests;
 
 use super::{StateHandle, StateMachine};
 use crate::raft::{storage::log::LogStore, types::TypeConfig};
-use openraft::{RaftMetrics, async_runtime::watch::WatchReceiver as _, metrics::WaitError};
+use flotilla_proto::wire::metadata as meta;
+use openraft::{
+    EntryPayload, RaftLogReader as _, RaftMetrics, async_runtime::watch::WatchReceiver as _, metrics::WaitError,
+};
+use prost::Message as _;
 use std::time::Duration;
 
 /// Number of entries that a new node applies about as fast as it installs a small snapshot.
@@ -33,15 +37,19 @@ pub async fn run(raft: openraft::Raft<TypeConfig, StateMachine>, log: LogStore, 
     }
 }
 
-/// Purges the first entries of a long log, because openraft sends a new node a snapshot only if the log lacks what that node needs.
-/// This is not done before a node joins: a node that is alone repairs a damaged state from its whole log.
+/// Purges the first entries of a log that a new node should not replay, because openraft sends it a snapshot only if the log lacks
+/// what it needs. This is not done before a node joins: a node that is alone repairs a damaged state from its whole log.
 ///
 /// If the purge does not succeed in time, the new node applies the log.
-pub(in crate::raft) async fn prepare_join(raft: &openraft::Raft<TypeConfig, StateMachine>, state: &StateHandle) {
+pub(in crate::raft) async fn prepare_join(
+    raft: &openraft::Raft<TypeConfig, StateMachine>,
+    log: &LogStore,
+    state: &StateHandle,
+) {
     let is_whole = raft.metrics().borrow_watched().purged.is_none();
     let is_long = state.applied().borrow().is_some_and(|applied| applied.index > REPLAYED_MAX);
     let has_checkpoint = state.durable().borrow().is_some_and(|durable| durable.index > 0);
-    if !is_whole || !is_long || !has_checkpoint {
+    if !is_whole || !has_checkpoint || !(is_long || deletes_a_robot(log.clone()).await) {
         return;
     }
 
@@ -50,6 +58,18 @@ pub(in crate::raft) async fn prepare_join(raft: &openraft::Raft<TypeConfig, Stat
         raft.wait(None).metrics(|metrics| metrics.purged.is_some(), "the purge before a join").await.ok()
     };
     _ = tokio::time::timeout(PURGE_MAX, purge_start).await;
+}
+
+/// Releases before 0.4.0 hashed the deletion of a robot differently. A new node that replays one of theirs gets the right state, but
+/// would stop for its different history. A snapshot includes the hash.
+async fn deletes_a_robot(mut log: LogStore) -> bool {
+    let entries = log.try_get_log_entries(..=REPLAYED_MAX).await.unwrap_or_default();
+    let batches = entries.into_iter().filter_map(|entry| match entry.payload {
+        EntryPayload::Normal(proposal) => meta::Batch::decode(proposal.0).ok(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    });
+    let mut commands = batches.flat_map(|batch| batch.operations).filter_map(|operation| operation.command?.kind);
+    commands.any(|command| matches!(command, meta::command::Kind::SetRobot(change) if change.robot.is_none()))
 }
 
 /// Lets openraft purge the log up to `target`, which the durable state must contain. `None` if openraft has stopped.

@@ -457,7 +457,7 @@ impl Cluster {
     }
 
     /// `None` unless all nodes respond and have applied the same entries.
-    async fn common_applied_index(&self) -> Option<u64> {
+    pub async fn common_applied_index(&self) -> Option<u64> {
         let statuses = try_join_all(self.nodes.iter().map(Node::status)).await.ok()?;
         let index = statuses.first()?.applied_index;
         statuses.iter().all(|status| status.applied_index == index).then_some(index)

@@ -29,7 +29,7 @@ fn running(check: Option<(&str, Checked, u32)>, store: Option<u32>, blobs: &Memo
     let (health, lifecycle) = (Health::default(), Lifecycle::new());
     health.run(Checks::new(&config, "s3", &monitors).unwrap(), &lifecycle);
     if store.is_some() {
-        tokio::spawn(async move {
+        lifecycle.spawn(async move {
             let mut rounds = tokio::time::interval(Duration::from_millis(5));
             loop {
                 rounds.tick().await;

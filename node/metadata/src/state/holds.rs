@@ -148,7 +148,7 @@ impl<'a> Holds<'a> {
         if manifest.tags > 0 {
             return Ok(restored);
         }
-        if levels::SUBJECT_KEEPS_REFERRERS_ELSEWHERE.applies(&self.cluster) && self.has_subject_elsewhere(manifest)? {
+        if levels::SUBJECT_KEEPS_REFERRERS_ELSEWHERE.applies(self.cluster) && self.has_subject_elsewhere(manifest)? {
             return Ok(Some(Hold::SubjectElsewhere));
         }
         let undo = Hold::Undo(self.undo_end(manifest)?);

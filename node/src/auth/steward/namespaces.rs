@@ -151,7 +151,7 @@ impl Steward<'_> {
             ))
         };
         if plan.version != replaces {
-            return Err(late().into());
+            return Err(late());
         }
         if let Some(Mistake { place, problem, fix }) = plan.mistakes.first() {
             return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
@@ -176,7 +176,7 @@ impl Steward<'_> {
             .change_by(actor, wire::SetNamespace { name: name.clone(), document, policy_version, summary })
             .await?
         {
-            0 => Err(late().into()),
+            0 => Err(late()),
             _ => Ok(Plan { version: replaces + 1, ..plan.into() }),
         }
     }

@@ -124,12 +124,18 @@ async fn a_disk_is_replaced_after_an_older_release_has_deleted_a_robot() {
         start_this_version(node).await;
     }
     cluster.wait_ready().await;
+    cluster.nodes[0].ask(&["cluster", "upgrade"]).await;
 
     cluster.nodes[2].stop().await.unwrap();
     fs::remove_dir_all(&cluster.nodes[2].data).unwrap();
     cluster.restart(2).await.unwrap();
     cluster.nodes[2].wait_healthy().await;
-    cluster.wait_equal_hash().await;
+    // Histories are compared at ticks, which are the only entries of an idle cluster.
+    let joined = cluster.wait_equal_hash().await.index;
+    wait_for("two ticks", LIMIT, || async {
+        cluster.common_applied_index().await.filter(|index| *index >= joined + 2)
+    })
+    .await;
     assert!(!cluster.nodes[2].log_text().contains("different history"));
 }
 

@@ -41,6 +41,7 @@ async fn it_keeps_its_images_and_is_a_problem_until_an_operator_confirms_it() {
     assert!(node.ask(&["why", "pay/api:v1"]).await.contains("its home decides"));
 
     node.ask(&["replication", "confirm", "west"]).await;
+    node.ask(&["cluster", "upgrade"]).await;
     node.wait_healthy().await;
 
     // A confirmed pairing cannot grow.

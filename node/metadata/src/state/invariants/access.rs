@@ -43,7 +43,7 @@ impl Check<'_> {
         for (entry, value) in scan(self.tables, Table::Person, &[], usize::MAX)? {
             let account = String::from_utf8_lossy(&entry[1..]);
             let person: wire::Person = decode(&entry, value)?;
-            let may_stay = !person.logins.is_empty() || levels::ACCOUNTS.applies(&cluster);
+            let may_stay = !person.logins.is_empty() || levels::ACCOUNTS.applies(cluster);
             self.expect(may_stay, || format!("the person {account} has no login"));
             for id in &person.logins {
                 let login: wire::Login = get(self.tables, &login_key(id))?.unwrap_or_default();

@@ -131,12 +131,12 @@ async fn a_node_that_has_the_bytes_refuses_what_the_members_refuse() {
     upload.unwrap().expect(401).unwrap();
 
     // A peer, or a member, gives a block only for the ticket of that blob.
-    let answer_for = async |wants: &str, path: &str| -> Value {
-        let answer = get(member, path, &[("authorization", &ann), ("flotilla-stateless", wants)]).await;
+    let offer_of = async |path: &str| -> Value {
+        let answer = get(member, path, &[("authorization", &ann), ("flotilla-stateless", "offer")]).await;
         serde_json::from_slice(&answer.body).unwrap()
     };
-    let offer = answer_for("offer", &blob).await;
-    let other_offer = answer_for("offer", &other_blob).await;
+    let offer = offer_of(&blob).await;
+    let other_offer = offer_of(&other_blob).await;
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let part = |last: &str| format!("/v2/_flotilla/blocks/team/app/{}/{last}", text(&offer["digest"]));
     let block = |offer: &Value, offset: u64| part(&format!("{}.{offset}", text(&offer["id"])));
@@ -155,10 +155,6 @@ async fn a_node_that_has_the_bytes_refuses_what_the_members_refuse() {
         }
     }
 
-    // Nodes of 0.3.0 ask for ranges of objects. Only members serve those.
-    let object = part(&text(&answer_for("layout", &blob).await["objects"][0]["id"]));
-    assert_eq!([ask(member, &object, &ticket).await, ask(member, &object, &other_ticket).await], [206, 401]);
-    assert_eq!(ask(node, &object, &ticket).await, 404);
     assert_eq!(status(&ticket, &blob).await, 401);
 
     member.ask(&["repository", "delete", "--yes", "--purge", "team/app"]).await;
@@ -205,11 +201,9 @@ async fn the_headers_of_a_blob_are_those_of_a_member() {
 
     get(&stateless.nodes[0], &blob, &[("range", "bytes=5000-")]).await.expect(416).unwrap();
 
-    // Whatever is configured, no cache may take these for the blob.
-    for wants in ["offer", "layout"] {
-        let answer = get(member, &blob, &[("flotilla-stateless", wants)]).await;
-        assert!(answer.headers.get_all("cache-control").iter().any(|value| value == "no-store"));
-    }
+    // Whatever is configured, no cache may take an offer for the blob.
+    let answer = get(member, &blob, &[("flotilla-stateless", "offer")]).await;
+    assert!(answer.headers.get_all("cache-control").iter().any(|value| value == "no-store"));
 }
 
 #[tokio::test]

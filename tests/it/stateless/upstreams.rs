@@ -171,8 +171,8 @@ mod deadlines {
         tokio::join!(join_all(pullers.iter().map(|node| pull(node, &blob))), release);
 
         wait_for("the stored blob", PATIENCE, || async {
-            let answer = get(&cluster.nodes[0], &blob, &[("flotilla-stateless", "layout")]).await;
-            answer.headers.contains_key("flotilla-layout").then_some(())
+            let answer = get(&cluster.nodes[0], &blob, &[("flotilla-stateless", "offer")]).await;
+            (serde_json::from_slice::<serde_json::Value>(&answer.body).ok()?["is_arriving"] == false).then_some(())
         })
         .await;
         pull(latecomer, &blob).await;

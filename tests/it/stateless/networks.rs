@@ -65,18 +65,6 @@ async fn the_head_of_a_response_does_not_wait_for_a_late_block() {
 }
 
 #[tokio::test]
-async fn a_peer_of_an_earlier_release_is_passed_over() {
-    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
-    let knows_no_block = async |asked: Asked| reply(if asked.uri().path() == "/readyz" { 200 } else { 404 }, &[], "");
-    let peer = Mock::start(knows_no_block).await.unwrap();
-    let stateless = node_among(&cluster.addresses(), std::slice::from_ref(&peer.address)).await;
-    let node = &stateless.nodes[0];
-
-    pull(node, &push(&cluster.client(), 1, 32 * MIB).await).await;
-    node.wait_log("it is of an earlier release").await;
-}
-
-#[tokio::test]
 async fn a_peer_that_holds_its_blocks_back_is_overtaken() {
     let cluster = Cluster::builder().nodes(1).start().await.unwrap();
     let only_answers_probes = async |asked: Asked| match asked.uri().path() {

@@ -44,7 +44,7 @@ fn expected_target(path: &str) -> Option<BlocksTarget> {
     let part = match (&groups[3], groups.get(4)) {
         (id, Some(offset)) => Part::Block(BlockName { blob_id: id.to_owned(), offset: offset.as_str().parse().ok()? }),
         ("offer", None) => Part::Offer,
-        (other, None) => Part::OfLayout(other.to_owned()),
+        (_, None) => return None,
     };
     let repository = groups[1].parse().expect("a valid name");
     Some(BlocksTarget { repository, digest: groups[2].parse().expect("a valid digest"), part })

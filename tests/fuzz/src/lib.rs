@@ -37,6 +37,7 @@ pub mod config;
 mod node_checksum;
 /// Under test: `node/src/http/v2/endpoint.rs`.
 #[path = "../../../node/src/http/v2/endpoint.rs"]
+#[expect(dead_code, reason = "the server uses the rest")]
 pub mod node_endpoint;
 #[path = "../../../node/src/auth/harbor_hash.rs"]
 mod node_harbor_hash;
@@ -45,6 +46,7 @@ mod node_harbor_hash;
 mod node_protocol;
 /// Under test: `node/src/http/query.rs`.
 #[path = "../../../node/src/http/query.rs"]
+#[expect(dead_code, reason = "the server uses the rest")]
 pub mod node_query;
 /// Under test: `node/src/http/range.rs`.
 #[path = "../../../node/src/http/range.rs"]

@@ -1,1 +1,1 @@
-../node/src/web/openapi.yaml
+../node/src/ui/openapi.yaml

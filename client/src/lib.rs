@@ -11,17 +11,17 @@
 //! * [`words`]: numbers, sizes and times for people.
 //! * `harbor`: Harbor's API, and the translation of its settings.
 //! * `platform`: what differs between operating systems.
-//! * `flags`, `manners`, `progress`: command lines of the programs, the commands that all of them have, and progress bars.
+//! * `flags`, `common_commands`, `progress`: command lines of the programs, the commands that all of them have, and progress bars.
 
 pub mod admin;
+#[cfg(feature = "cli")]
+pub mod common_commands;
 pub mod error;
 pub mod findings;
 #[cfg(feature = "cli")]
 pub mod flags;
 pub mod harbor;
 pub mod http;
-#[cfg(feature = "cli")]
-pub mod manners;
 pub mod platform;
 #[cfg(feature = "cli")]
 pub mod progress;

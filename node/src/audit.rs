@@ -1,8 +1,9 @@
 //! The audit log: records who changed something, who logged in and who was refused. It has one JSON object per line, and is
-//! separate from the access log. `http::audit` and `operator::audit` create the lines; this module writes them. `chain` numbers
-//! them, and `workers::audit_marks` leaves the last number in the state.
+//! separate from the access log. `http::audit` and `admin::audit` create the lines; this module writes them. `chain` numbers
+//! them, and `audit::worker` leaves the last number in the state.
 
 mod chain;
+pub(crate) mod worker;
 
 use crate::{
     clock, config,

@@ -15,9 +15,14 @@ fn order(module: &str) -> Vec<&'static str> {
     rest.split_once("```").unwrap().0.split_whitespace().collect()
 }
 
-/// The position of the part that contains `path`. A part may be a submodule, like `stores::marker`.
+/// The position of the innermost part that contains `path`. A part may be a submodule, like `storage::marker`. The workers of all
+/// features have the position of `workers`.
 fn position(parts: &[&str], path: &[&str]) -> Option<usize> {
-    parts.iter().position(|part| path.starts_with(&Vec::from_iter(part.split("::"))))
+    let is_worker =
+        matches!(path, ["audit" | "auth" | "blobcache" | "registry" | "retention", "worker" | "workers", ..]);
+    let path = if is_worker { &["workers"] } else { path };
+    let containing = parts.iter().enumerate().filter(|(_, part)| path.starts_with(&Vec::from_iter(part.split("::"))));
+    containing.max_by_key(|(_, part)| part.len()).map(|(position, _)| position)
 }
 
 /// All paths into this crate in the source of the module `me`, from the root of the crate.
@@ -90,7 +95,7 @@ fn no_import_runs_upwards() {
     for file in files {
         let Some(name) = file.strip_prefix(&root).unwrap().to_str().unwrap().strip_suffix(".rs") else { continue };
         let me: Vec<&str> = name.split('/').filter(|part| *part != "mod").collect();
-        let has_place = me == ["stores"] || position(&order("node"), &me).is_some();
+        let has_place = me == ["storage"] || position(&order("node"), &me).is_some();
         assert!(has_place, "add {name} to the order in node/README.md");
         wrong.extend(upward(&fs::read_to_string(&file).unwrap(), &me));
     }

@@ -1,25 +1,25 @@
-//! The Flotilla server. `node` is the composition root. `node/README.md` describes all modules and their order.
+//! The Flotilla server. `server` is the composition root. `node/README.md` describes all modules and their order.
 //!
 //! Only what the programs, the simulation and the benchmarks need is public, so that the compiler finds unused code.
 
 #![cfg_attr(not(test), warn(unreachable_pub))]
 
 mod acme;
-mod admission;
+mod admin;
 mod adopt;
 mod audit;
 mod auth;
 mod backoff;
+mod backup;
 mod blobcache;
 pub mod blobstore;
 mod browse;
 mod checksums;
+pub mod cli;
 mod clock;
-mod command;
 pub mod config;
-mod container;
-mod dev;
-mod events;
+mod degraded;
+mod fencing;
 mod files;
 mod frozen_text;
 mod gc;
@@ -27,28 +27,27 @@ mod health;
 mod http;
 #[cfg(test)]
 mod imports;
-mod keeping;
 pub mod lifecycle;
-mod node;
-mod operator;
+mod limits;
 #[cfg(test)]
 #[path = "../../tests/src/ports.rs"]
 mod ports;
 mod problems;
-pub mod program;
 mod proxy;
 pub mod raft;
 mod rate;
 mod registry;
 mod replication;
-mod running;
-mod sites;
+mod retention;
+mod second_store;
+mod server;
 mod stateless;
-mod stores;
+mod storage;
 mod telemetry;
 mod trust;
+mod ui;
 mod warning;
-mod web;
+mod webhooks;
 mod workers;
 
 pub use flotilla_metadata as metadata;

@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::sync::LazyLock;
 
 static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
-    let texts = [include_str!("../../docs/openapi.yaml"), include_str!("../../node/src/web/operations.yaml")];
+    let texts = [include_str!("../../docs/openapi.yaml"), include_str!("../../node/src/ui/operations.yaml")];
     let [mut document, operations]: [Value; 2] = texts.map(|text| serde_yaml_ng::from_str(text).expect("YAML"));
     for part in ["/paths", "/components/schemas"] {
         let more = operations.pointer(part).and_then(Value::as_object).expect(part).clone();

@@ -11,7 +11,7 @@
 use crate::{
     blobstore::{BlobStore, Key},
     metadata::{MetadataStore, View},
-    stores::{
+    storage::{
         marker::{Marker, ensure_ours},
         repair::transfer::abort_unfinished,
     },

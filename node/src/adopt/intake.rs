@@ -9,7 +9,7 @@ use crate::{
     blobstore::{BlobStore, Key},
     metadata::View,
     registry::{Registry, foreign_layers, new_id, put_command},
-    stores::marker::ensure_ours,
+    storage::marker::ensure_ours,
     workers::{Report, Worker, pace::backlog_cleared},
 };
 use anyhow::{Context as _, Result, bail, ensure};

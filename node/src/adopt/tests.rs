@@ -4,14 +4,14 @@ mod commit;
 
 use super::{old_tree::OldTree, *};
 use crate::{
+    admin::Desk,
     auth::{Access, Grant},
     blobstore::{self, BlobStore, fs::Filesystem},
     gc::verify::find_lost_blobs,
     lifecycle::Lifecycle,
     metadata::{Command, MetadataStore as _, local::LocalStore, state::invariants},
-    operator::Desk,
     registry::{Registry, Settings},
-    stores::marker::Marker,
+    storage::marker::Marker,
     workers::Worker as _,
 };
 use flotilla_client::progress::Progress;

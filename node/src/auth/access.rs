@@ -5,9 +5,9 @@ use super::{
     Workloads,
     foreign::ForeignLogins,
     local_users::{self, LocalUsers, token_stamp},
-    people::{Freshness, accounts::Asked},
     records::{LoginFacts, Records, Stored},
     robots::{self, Robots},
+    sso::{Freshness, accounts::Asked},
     token::{Claims, Proof, TOKEN_BYTES_MAX, TokenError, own::Issuer},
 };
 use crate::metadata::{MetadataStore, View};

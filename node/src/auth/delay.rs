@@ -1,5 +1,5 @@
 use super::NotVerified;
-use crate::admission::{Pass, network_of};
+use crate::limits::{Pass, network_of};
 use parking_lot::Mutex;
 use std::{collections::HashMap, net::IpAddr, time::Duration};
 use tokio::{

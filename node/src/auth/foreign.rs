@@ -5,7 +5,7 @@
 //!
 //! Each new wrong password counts as a guess, but repeating it does not.
 
-use super::{Access, Caller, NotVerified, Policy, access::basic, people::Freshness, records::fingerprint};
+use super::{Access, Caller, NotVerified, Policy, access::basic, records::fingerprint, sso::Freshness};
 use flotilla_proto::wire::metadata as wire;
 use quick_cache::sync::Cache;
 use std::{net::IpAddr, time::Duration};

@@ -199,9 +199,9 @@ fn bcrypt_cost(hash: &str) -> Option<u32> {
 mod tests {
     use super::*;
     use crate::{
-        admission::{Admission, Class, Pass},
         auth::password_checks::{ASKING_MAX, REMEMBERED, REMEMBERED_MAX, WAITING_MAX},
         files::INTERVAL,
+        limits::{Admission, Class, Pass},
     };
     use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
     use std::{io::Write, time::Duration};

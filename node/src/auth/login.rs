@@ -6,8 +6,8 @@
 
 use super::{
     NotVerified, Resource, Users,
-    people::accounts::BLOCKED,
     records::unavailable,
+    sso::accounts::BLOCKED,
     token::{
         TokenError,
         own::{Issuer, Settings},

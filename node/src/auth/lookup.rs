@@ -6,7 +6,7 @@ use super::{
     rules::Identity,
 };
 use crate::{
-    admission::Rate,
+    limits::Rate,
     metadata::{self, View, query::Account},
 };
 use flotilla_proto::wire::metadata::Standing;

@@ -1,7 +1,7 @@
 //! Authentication and authorization: credentials identify a [`Caller`], and the [`Policy`] gives it a [`Grant`], which
 //! the registry's operations require. This module does not depend on HTTP. Read `policy`, then `grant`.
 //!
-//! Callers come from `local_users`, `htpasswd`, `people`, `robots`, `workloads`, `stored_logins` and `token`; `access`
+//! Callers come from `local_users`, `htpasswd`, `sso`, `robots`, `workloads`, `stored_logins` and `token`; `access`
 //! chooses among them. `records` reads what the cluster's state says about access, and `steward` changes its policy.
 //! `intersection` keeps revocations in force after a restore and at a standby.
 //!
@@ -35,12 +35,12 @@ mod open_rules;
 mod own_access;
 mod password_checks;
 mod pattern;
-pub(crate) mod people;
 pub(crate) mod plan;
 mod policy;
 mod records;
 pub(crate) mod robots;
 mod rules;
+pub(crate) mod sso;
 mod steward;
 mod stored_logins;
 pub(crate) mod suspension;
@@ -49,6 +49,7 @@ mod tests;
 mod tickets;
 pub(crate) mod token;
 mod users;
+pub(crate) mod workers;
 mod workloads;
 
 pub(crate) use access::TOKEN_PATHS;
@@ -64,10 +65,10 @@ pub(crate) use login::{Login, Logins};
 pub(crate) use lookup::{ANONYMOUS, Lookup};
 pub(crate) use obstacle::Obstacle;
 pub(crate) use pattern::{covers, matches};
-pub(crate) use people::{People, Person};
 pub(crate) use policy::Role;
 pub(crate) use policy::{Denied, Policy, Rule, Who};
 pub(crate) use records::Error;
+pub(crate) use sso::{People, Person};
 pub(crate) use steward::Steward;
 pub(crate) use steward::{Audience, Author, OwnershipChange};
 pub(crate) use stored_logins::{Begun, StoredLogins};

@@ -1,7 +1,7 @@
 //! Refusals of the operations on accounts and namespaces.
 
 /// A refusal whose next step differs between the CLI and the web UI. `Display` gives the text for the CLI and the API, and
-/// `web::sentences::obstacle` the text for a form.
+/// `ui::sentences::obstacle` the text for a form.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Obstacle {
     /// `hint` is empty, or a clause about the prefix of names.

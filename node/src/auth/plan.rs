@@ -1,6 +1,6 @@
 //! The effects of a change to the policy or a namespace, as typed values.
 //!
-//! The web UI renders them itself (`web::plan`). The CLI and the API get the released types, in which each is a line of text.
+//! The web UI renders them itself (`ui::plan`). The CLI and the API get the released types, in which each is a line of text.
 
 use super::document::Item;
 use crate::warning::Warning;

@@ -11,8 +11,8 @@ use super::{
     token::Claims,
 };
 use crate::{
-    admission::Rate,
     config::Config,
+    limits::Rate,
     metadata::{self, View},
 };
 use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};

@@ -4,7 +4,7 @@
 //! again after 50 ms. A request first waits for a barrier in two cases:
 //!
 //! - The node's last barrier is older than 900 ms, so it may have missed a revocation. The request continues only with
-//!   a leader, or once the node has found that no leader serves anywhere (`stores::outage`).
+//!   a leader, or once the node has found that no leader serves anywhere (`degraded`).
 //! - The local state lacks the credentials. Another node may just have issued them.
 
 use super::{NotVerified, Person, Policy};

@@ -26,7 +26,7 @@ use super::{
     robots::{Allowed, Robots},
     suspension::{self, SuspensionPlan},
 };
-use crate::{clock, keeping, warning::Warning};
+use crate::{clock, retention, warning::Warning};
 
 use flotilla_proto::{
     admin::{
@@ -180,8 +180,8 @@ impl Steward<'_> {
     async fn forecast(&self, next: &wire::Policy, plan: &mut DocumentPlan) -> Result<(), Error> {
         let view = self.records.metadata.view()?;
         let rules = match plan.is_new {
-            true => Arc::new(keeping::Rules::new(next.clone(), view.mono()?)),
-            false => keeping::Latest::default().of(&view)?,
+            true => Arc::new(retention::Rules::new(next.clone(), view.mono()?)),
+            false => retention::Latest::default().of(&view)?,
         };
         let (removals, warnings) = self.records.scan(move |view| rules.plan(view)).await?;
         plan.removals = removals.map(|removals| weigh(removals, next));

@@ -3,8 +3,8 @@
 
 use super::{
     Caller, Logins, NotVerified, People, Person, Workload, Workloads,
-    people::{Callback, accounts},
     records::{Error, Records, hash, unavailable},
+    sso::{Callback, accounts},
 };
 use crate::{
     clock::{self, millis},

@@ -2,15 +2,15 @@
 //! holds any of its remaining blocks.
 
 use super::{
-    Hot, SMALL_MAX,
+    BlobCache, SMALL_MAX,
     block::{Block, Content, Failure, Id},
     folder::{CacheFile, Need},
     source::{Admitted, Source},
 };
 use crate::{
-    admission::{CONNECTION_BYTES, Charge, Pass},
     blobstore::pieces,
     checksums::{BLOCK, Check},
+    limits::{CONNECTION_BYTES, Charge, Pass},
 };
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
@@ -39,7 +39,7 @@ pub(super) enum Room {
 }
 
 impl Room {
-    pub(super) fn find(hot: &Hot, segment: &wire::Segment, id: Id, length: u64, need: Need) -> Option<Self> {
+    pub(super) fn find(hot: &BlobCache, segment: &wire::Segment, id: Id, length: u64, need: Need) -> Option<Self> {
         if segment.length <= SMALL_MAX {
             return hot.fits_in_memory(length).then_some(Self::Small);
         }
@@ -48,7 +48,7 @@ impl Room {
 }
 
 pub(super) struct Fetch {
-    hot: Arc<Hot>,
+    hot: Arc<BlobCache>,
     segment: wire::Segment,
     /// Whole blocks of the object.
     range: Range<u64>,
@@ -66,7 +66,7 @@ pub(super) struct Fetch {
 impl Fetch {
     /// A fetch that begins at the offset `start`, still without blocks. `None` if it would only read ahead, and memory is scarce.
     pub(super) fn new(
-        hot: &Arc<Hot>,
+        hot: &Arc<BlobCache>,
         segment: &wire::Segment,
         start: u64,
         need: Need,

@@ -5,8 +5,8 @@
 
 use super::folder::{CacheFile, Name};
 use crate::{
-    admission::SMALL_PIECE,
     blobstore::pieces::{Piece, Pieces},
+    limits::SMALL_PIECE,
 };
 use bytes::Bytes;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};

@@ -3,7 +3,7 @@
 //! the id of the blob in its place. Callers check link and permission first.
 //!
 //! A `reader` holds the blocks that it needs next, and starts a `fetch` for those that nobody holds. A `push` adds blocks, too.
-//! `write_behind` writes them to the disk. [`Hot`] is the cache itself: `Hot::keep` adds a block, and `ranking` decides which blocks
+//! `write_behind` writes them to the disk. [`BlobCache`] is the cache itself: `BlobCache::keep` adds a block, and `ranking` decides which blocks
 //! stay without a reader. Whenever a copy fails, the caller continues with the store, so copies may be lost or damaged at any time.
 //! `removals` drops the blobs that were deleted from the store.
 
@@ -19,6 +19,7 @@ mod source;
 mod space;
 #[cfg(test)]
 mod tests;
+pub(crate) mod worker;
 mod write_behind;
 
 pub(crate) use push::Copier;
@@ -29,7 +30,7 @@ pub(crate) use source::{Admitted, RemoteBlocks};
 use crate::{
     blobstore::pieces::{PIECE, Pieces},
     checksums::BLOCK,
-    config::BlobCache,
+    config,
     lifecycle::Lifecycle,
 };
 use block::{Block, Content, Failure, Id, Index};
@@ -82,8 +83,8 @@ impl Metrics {
 }
 
 /// The cache of a node.
-pub(crate) struct Hot {
-    config: BlobCache,
+pub(crate) struct BlobCache {
+    config: config::BlobCache,
     index: Arc<Index>,
     memory: Tier,
     disk: Tier,
@@ -101,19 +102,19 @@ pub(crate) struct Hot {
     lifecycle: Lifecycle,
 }
 
-impl fmt::Debug for Hot {
+impl fmt::Debug for BlobCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Hot")
+        f.write_str("BlobCache")
     }
 }
 
-impl Hot {
+impl BlobCache {
     /// Opens the cache in the data directory, with the files of the last run. Blocks.
     ///
     /// # Errors
     /// None: a node works without its folder.
     pub(crate) fn open(
-        config: BlobCache,
+        config: config::BlobCache,
         data_dir: &Path,
         metrics: Metrics,
         lifecycle: &Lifecycle,
@@ -217,7 +218,7 @@ impl Hot {
     }
 }
 
-impl Drop for Hot {
+impl Drop for BlobCache {
     fn drop(&mut self) {
         self.folder.close();
     }

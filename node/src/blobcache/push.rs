@@ -4,7 +4,7 @@
 //! A push is cached up to half of the cache's size, and not at all if some clients would be redirected for that blob.
 
 use super::{
-    Hot, SMALL_MAX,
+    BlobCache, SMALL_MAX,
     block::{Block, Content, Id},
     folder::Need,
 };
@@ -19,7 +19,7 @@ use tokio::sync::OwnedSemaphorePermit;
 pub(super) const BLOCKS_MAX: usize = 8;
 
 pub(crate) struct Copier {
-    hot: Arc<Hot>,
+    hot: Arc<BlobCache>,
     key: Key,
     length: u64,
     /// Bytes beyond this length are not copied.
@@ -30,7 +30,7 @@ pub(crate) struct Copier {
 
 impl Copier {
     /// Copies up to `wanted_bytes` from the start of the object.
-    pub(crate) fn new(hot: Arc<Hot>, key: &Key, wanted_bytes: u64) -> Self {
+    pub(crate) fn new(hot: Arc<BlobCache>, key: &Key, wanted_bytes: u64) -> Self {
         // The end of a longer object would evict its start.
         let length_max = SMALL_MAX.max(hot.folder.capacity() / 2).min(wanted_bytes);
         Self { hot, key: key.clone(), length: 0, length_max, block: None }

@@ -2,7 +2,7 @@
 //! window is filled in parts, each with its own request to the store. It grows whenever the reader has to wait for the store.
 
 use super::{
-    Hot,
+    BlobCache,
     block::{Block, Content, Failure, Id},
     fetch::{Fetch, Room},
     file::OpenFile,
@@ -38,7 +38,7 @@ const PART_BLOCKS_MAX: u64 = 8;
 const REFILL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Reader {
-    hot: Arc<Hot>,
+    hot: Arc<BlobCache>,
     source: Source,
     segments: Arc<[wire::Segment]>,
     /// The rest of the range in which the window ends. Its offsets count from the start of the segment with this index.
@@ -61,7 +61,7 @@ struct Wanted {
 
 impl Reader {
     pub(crate) fn new(
-        hot: Arc<Hot>,
+        hot: Arc<BlobCache>,
         store: Arc<dyn BlobStore>,
         segments: Arc<[wire::Segment]>,
         ranges: VecDeque<Range<u64>>,
@@ -73,7 +73,7 @@ impl Reader {
 
     /// A reader that gets missing blocks from other servers. The cache treats the blob as one object, whose key is `blob_id`.
     pub(crate) fn of_remote(
-        hot: Arc<Hot>,
+        hot: Arc<BlobCache>,
         remote: Arc<dyn RemoteBlocks>,
         blob_id: &str,
         size: u64,
@@ -89,7 +89,7 @@ impl Reader {
 
     /// A reader whose window has a single block.
     fn with_source(
-        hot: Arc<Hot>,
+        hot: Arc<BlobCache>,
         source: Source,
         segments: Arc<[wire::Segment]>,
         ranges: VecDeque<Range<u64>>,
@@ -231,7 +231,7 @@ impl Reader {
     }
 }
 
-impl Hot {
+impl BlobCache {
     /// Passes all bytes of a blob that [`Reader::of_remote`] has read to `consume`. It fetches nothing, and does not count as a
     /// use of the blocks. False if the cache lacks a block, or has dropped one in the meantime.
     pub(crate) async fn scan_remote(&self, blob_id: &str, size: u64, mut consume: impl FnMut(&[u8])) -> bool {

@@ -3,7 +3,7 @@
 //! The cache follows the feed of removed blobs (`metadata::query::Removals`), and saves its position beside its files. So it also
 //! learns what was removed while the node was down. If the feed does not reach back that far, the cache drops everything.
 
-use super::{Hot, block::Id, source::Source};
+use super::{BlobCache, block::Id, source::Source};
 use crate::metadata::query::RemovalCursor;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
@@ -51,13 +51,13 @@ impl FeedPosition {
     }
 }
 
-impl Hot {
+impl BlobCache {
     /// The position up to which the cache has dropped all removed blobs.
     pub(crate) fn removal_cursor(&self) -> Option<RemovalCursor> {
         self.feed.cursor.lock().clone()
     }
 
-    /// Drops the objects of the page that follows [`Hot::removal_cursor`], and deletes their files.
+    /// Drops the objects of the page that follows [`BlobCache::removal_cursor`], and deletes their files.
     pub(crate) async fn drop_removed(self: &Arc<Self>, page: RemovedObjects) {
         let is_idle = self.removal_cursor().as_ref() == Some(&page.cursor) && self.feed.unsaved.lock().is_none();
         if !is_idle {

@@ -1,9 +1,9 @@
 use super::*;
 use crate::{
-    admission::{Admission, Class, Pass},
     blobstore::{BlobStore, ByteStream, Deleted, Error, Key, ObjectWriter, Page, Upload, contract, memory::Memory},
     checksums::Sums,
     config::Room,
+    limits::{Admission, Class, Pass},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -88,7 +88,7 @@ impl Blob {
 }
 
 struct Node {
-    hot: Arc<Hot>,
+    hot: Arc<BlobCache>,
     store: Arc<Metered>,
     data: TempDir,
 }
@@ -96,8 +96,8 @@ struct Node {
 impl Node {
     fn new(disk_blocks: u64) -> Self {
         let data = tempfile::tempdir().unwrap();
-        let config = BlobCache { memory: Room(BLOCK), disk: Room(disk_blocks * BLOCK) };
-        let hot = Hot::open(config, data.path(), Metrics::default(), &Lifecycle::new()).unwrap();
+        let config = config::BlobCache { memory: Room(BLOCK), disk: Room(disk_blocks * BLOCK) };
+        let hot = BlobCache::open(config, data.path(), Metrics::default(), &Lifecycle::new()).unwrap();
         let store =
             Metered { objects: Memory::new(), reads: Mutex::default(), frames: Arc::new(Semaphore::new(1 << 20)) };
         Self { hot, store: Arc::new(store), data }
@@ -105,7 +105,7 @@ impl Node {
 
     fn restart(&mut self) {
         self.hot.folder.close();
-        self.hot = Hot::open(self.hot.config, self.data.path(), Metrics::default(), &Lifecycle::new()).unwrap();
+        self.hot = BlobCache::open(self.hot.config, self.data.path(), Metrics::default(), &Lifecycle::new()).unwrap();
     }
 
     /// Stores a blob with segments of these lengths.

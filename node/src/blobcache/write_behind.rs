@@ -4,7 +4,7 @@
 //! Fetches share the [`WriteQueue`]. Pushes have their own limit, which also covers the blocks that they are still filling.
 
 use super::{
-    Hot,
+    BlobCache,
     block::{Block, Content},
     file,
     folder::CacheFile,
@@ -61,7 +61,7 @@ impl Drop for Slot {
     }
 }
 
-impl Hot {
+impl BlobCache {
     /// Hands `bytes` to the readers of `block` at once, and then writes them to `file`. After that, `release` gets the buffer,
     /// which is a new one if a reader still copies from it.
     pub(super) fn write_behind(

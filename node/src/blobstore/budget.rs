@@ -1,5 +1,5 @@
 use super::{Error, Key, Metrics};
-use crate::admission::{BEGUN_WAIT_MAX, Charge, Class, Pass, Pool, Resource};
+use crate::limits::{BEGUN_WAIT_MAX, Charge, Class, Pass, Pool, Resource};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
@@ -406,7 +406,7 @@ mod tests {
         use futures_util::FutureExt as _;
         let folder = tempfile::tempdir().unwrap();
         let budget = Budget::new(PAGE, BUFFER_MAX, folder.path().to_owned(), Metrics::default());
-        let admission = crate::admission::Admission::new(None, 512 * PAGE as u64, 0);
+        let admission = crate::limits::Admission::new(None, 512 * PAGE as u64, 0);
         let [slow, other] = ["slow", "other"].map(|caller| {
             let pass = Pass::new(&admission, Class::Push, 0, None);
             pass.identify(caller.into(), None);

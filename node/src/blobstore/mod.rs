@@ -1,7 +1,7 @@
 //! Storage of blob data: immutable objects under opaque keys that are never reused.
 //!
 //! One request handler writes each key. Only a repair writes it again, with the same bytes, and must read the object back
-//! (`stores::repair::transfer`). This module knows nothing about repositories, digests or metadata.
+//! (`storage::repair::transfer`). This module knows nothing about repositories, digests or metadata.
 //! `fs`, `s3`, `cloud` and `memory` implement [`BlobStore`]; `contract` is the test suite that all must pass.
 //! Read `key` next.
 

@@ -1,7 +1,7 @@
 //! Reused buffers for reading large files. New memory causes page faults, while a reused buffer stays in the CPU cache
 //! between the copy from the page cache and the copy into the socket.
 
-use crate::admission::{Pass, SMALL_PIECE};
+use crate::limits::{Pass, SMALL_PIECE};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::io::{Errno, ReadWriteFlags};

@@ -1,10 +1,12 @@
 //! Consequences of a delete, for the question before it.
 
 use super::{Browser, Error, NAMED_MAX, indexes_of, repository, resolve, tags_of};
-use crate::auth::{Everything, Grant, Pull};
-use crate::clock;
-use crate::keeping::runs_in;
-use crate::metadata::{View, query::RepositoryId};
+use crate::{
+    auth::{Everything, Grant, Pull},
+    clock,
+    metadata::{View, query::RepositoryId},
+    retention::runs_in,
+};
 use flotilla_proto::browse::{Deletion, Doomed, Time};
 use flotilla_proto::oci::{Digest, Reference};
 use flotilla_proto::wire::metadata::GcMode;

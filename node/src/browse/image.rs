@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{
     auth::{Everything, Grant, Pull},
-    keeping::runs_in,
     metadata::{View, query::RepositoryId},
+    retention::runs_in,
 };
 use flotilla_proto::{
     browse::{self, Content, Former, FormerImage, Image, Layer, Platform},

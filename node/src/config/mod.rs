@@ -21,10 +21,10 @@ mod sections;
 mod shared;
 mod signing;
 mod size;
-mod slips;
 mod suites;
 #[cfg(test)]
 mod tests;
+mod typos;
 mod value;
 mod yaml;
 

@@ -3,7 +3,7 @@ mod guides;
 mod inspected;
 mod properties;
 mod second_store;
-mod slips;
+mod typos;
 mod variables;
 
 use super::{

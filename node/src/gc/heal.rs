@@ -5,7 +5,7 @@ use super::Setup;
 use crate::{
     metadata::query::Blob,
     rate::Rate,
-    stores::repair::{run_all, transfer::COPIES},
+    storage::repair::{run_all, transfer::COPIES},
     workers::{Report, Worker},
 };
 use async_trait::async_trait;

@@ -44,7 +44,7 @@ use crate::{
     blobstore::BlobStore,
     config,
     metadata::{MetadataStore, View},
-    stores::{marker::ensure_ours, repair::Healer},
+    storage::{marker::ensure_ours, repair::Healer},
     workers::Supervisor,
 };
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};

@@ -5,7 +5,7 @@ use crate::{
     blobstore::{BlobStore, ByteStream, Error, Key, read_objects},
     checksums::Renewal,
     metadata::query::Blob,
-    stores::integrity::diagnose,
+    storage::integrity::diagnose,
     workers::pace::Pace,
 };
 use anyhow::Context;

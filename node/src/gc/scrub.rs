@@ -12,7 +12,7 @@ use super::{
 use crate::{
     blobstore::Key,
     metadata::View,
-    stores::repair::comparison::Page,
+    storage::repair::comparison::Page,
     workers::{Report, Worker},
 };
 use anyhow::Context;

@@ -19,7 +19,7 @@ use crate::{
         },
     },
     rate::Rate,
-    stores::repair::Healer,
+    storage::repair::Healer,
 };
 use anyhow::Context;
 use flotilla_client::progress::Progress;

@@ -1,7 +1,7 @@
 //! Health checks configured by the operator: files, HTTP and TCP services, the blob store.
 //!
 //! While a file, HTTP or TCP check fails, the node refuses requests, as in registry:2. A failed check of the blob store is only
-//! reported: manifests and tags do not need the store, and `outage` decides if other nodes would serve better. This module only
+//! reported: manifests and tags do not need the store, and `degraded` decides if other nodes would serve better. This module only
 //! keeps the results; `http` refuses the requests. Read `watch` next.
 
 mod http;
@@ -14,7 +14,7 @@ mod watch;
 use crate::{
     config::{self, Pace},
     lifecycle::Lifecycle,
-    stores::monitor::Monitors,
+    storage::monitor::Monitors,
 };
 use metrics::Metrics;
 use parking_lot::{Mutex, MutexGuard};

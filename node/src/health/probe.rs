@@ -1,7 +1,7 @@
 //! Targets of the health checks.
 
 use super::{Kind, http};
-use crate::{config, stores::monitor::Monitors};
+use crate::{config, storage::monitor::Monitors};
 use std::{path::PathBuf, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 

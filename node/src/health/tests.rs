@@ -1,9 +1,9 @@
 use super::*;
-use crate::blobstore::memory::Memory;
-use crate::config::{Check, Checked, HttpService};
 use crate::{
+    blobstore::memory::Memory,
+    config::{Check, Checked, HttpService},
     raft::ClusterState,
-    stores::{marker::Marker, roles::Stores},
+    storage::{marker::Marker, roles::Stores},
 };
 use flotilla_proto::wire::metadata as wire;
 use std::{

@@ -9,8 +9,8 @@ use super::{
     v2::endpoint::Endpoint,
 };
 use crate::{
-    admission::{Admission, CONNECTION_BYTES, Class, FREE_BYTES_MAX, Pass, Refusal, network_of},
     auth::{Caller, Pull},
+    limits::{Admission, CONNECTION_BYTES, Class, FREE_BYTES_MAX, Pass, Refusal, network_of},
 };
 use flotilla_proto::oci::RepositoryName;
 use futures_util::StreamExt as _;

@@ -1,8 +1,10 @@
 //! Request and response bodies.
 
-use crate::admission::Pass;
-use crate::blobstore::ByteStream;
-use crate::registry::{self, BodyError};
+use crate::{
+    blobstore::ByteStream,
+    limits::Pass,
+    registry::{self, BodyError},
+};
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
 use http_body::{Body as _, Frame, SizeHint};

@@ -5,16 +5,16 @@ use super::{
     web::Web,
 };
 use crate::{
-    admission::Admission,
+    admin::Operators,
     audit::Audit,
-    auth::{Access, Caller, NotVerified, Resource, people::Freshness},
-    events::Pulls,
+    auth::{Access, Caller, NotVerified, Resource, sso::Freshness},
     health::Health,
     lifecycle::Readiness,
-    operator::Operators,
+    limits::Admission,
     proxy::Proxy,
     registry::Registry,
-    sites::Sites,
+    replication::sites::Sites,
+    webhooks::Pulls,
 };
 use flotilla_proto::oci::RepositoryName;
 use http::{HeaderMap, header, request::Parts};

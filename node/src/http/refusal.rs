@@ -12,7 +12,7 @@ use super::{
 use crate::{
     auth::{Caller, Denied, Right},
     registry,
-    web::own_access,
+    ui::own_access,
 };
 use flotilla_proto::oci::RepositoryName;
 use http::{HeaderName, Method, Response, StatusCode, request::Parts};

@@ -4,10 +4,12 @@ use super::forwarded;
 use super::front::Front;
 use super::query::Query;
 use super::v2::endpoint::{Endpoint, PathError};
-use crate::auth::{Caller, TOKEN_PATHS};
-use crate::config::Served;
-use crate::proxy::{Image, Place};
-use crate::stateless::protocol::BlocksTarget;
+use crate::{
+    auth::{Caller, TOKEN_PATHS},
+    config::Served,
+    proxy::{Image, Place},
+    stateless::protocol::BlocksTarget,
+};
 use flotilla_proto::oci::ReferenceError;
 use http::{Method, request::Parts};
 
@@ -129,7 +131,7 @@ fn resolve(outer: &str, head: &Parts, front: &Front) -> Route {
         "/livez" => Route::Probe("/livez"),
         "/readyz" => Route::Probe("/readyz"),
         path if TOKEN_PATHS.contains(&path) && inner.is_some() && front.access().issuer().is_some() => Route::Token,
-        crate::sites::PATH if inner.is_some() => Route::Site,
+        crate::replication::sites::PATH if inner.is_some() => Route::Site,
         super::search::PATH if inner.is_some() => Route::Search,
         path if inner.is_some() => match Endpoint::parse(path) {
             Ok(endpoint) => owned(endpoint, head, front),

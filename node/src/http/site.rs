@@ -11,7 +11,7 @@ use super::{
 use crate::{
     auth::{Caller, Role},
     registry,
-    sites::{MESSAGE_BYTES_MAX, Visitor},
+    replication::sites::{MESSAGE_BYTES_MAX, Visitor},
 };
 use flotilla_client::{registry::SITE, transfer::PUSHED};
 use flotilla_proto::wire::{

@@ -17,10 +17,10 @@ use super::{
     },
 };
 use crate::{
-    admission::{Admission, FREE_BYTES_MAX},
     auth::{NotVerified, TOKEN_PATHS},
     health::Health,
     lifecycle::{Lifecycle, Readiness},
+    limits::{Admission, FREE_BYTES_MAX},
     registry,
     stateless::{
         self, MemberRequest, Relayed, RelayedBody, RemoteBlob, RequestContent, StatelessNode,

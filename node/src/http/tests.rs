@@ -335,6 +335,6 @@ fn a_body_knows_its_size() {
 
 /// A server outside a cluster, without requests of operators.
 fn front_of(setup: Setup) -> Front {
-    let admission = crate::admission::Admission::new(None, 2 << 30, setup.limits.requests);
+    let admission = crate::limits::Admission::new(None, 2 << 30, setup.limits.requests);
     Front::new(setup, None, admission, None)
 }

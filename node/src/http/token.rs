@@ -15,7 +15,7 @@ use super::{
 use crate::{
     auth::{
         self, Caller, NotVerified, Pull,
-        people::Freshness,
+        sso::Freshness,
         token::{Proof, Resource, granted, own},
     },
     metadata,

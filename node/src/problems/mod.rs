@@ -1,5 +1,5 @@
 //! The list of a node's problems. Features register a function that finds theirs, and the supervisor records the results of
-//! workers (`workers`). Nodes send their lists to each other, and `operator::status` merges them.
+//! workers (`workers`). Nodes send their lists to each other, and `admin::status` merges them.
 //!
 //! This module does not know the features. `kinds` has the severity, the next step and the usual remedies of each kind of problem.
 

@@ -11,21 +11,21 @@ use super::{
     options::Options,
     replica::{
         Replica,
+        backup_log::{IF_DIVERGED, IF_REPLACED, Witness},
         barrier::Barrier,
         compare::{Agreement, LATELY},
         opened::{Opened, Soundness},
         propose::Proposer,
-        witness::{IF_DIVERGED, IF_REPLACED, Witness},
     },
     slot::Slot,
     storage::{identity::IdentityFile, state_machine::files},
     types::NodeInfo,
 };
 use crate::{
-    admission::Admission,
     clock::millis,
     config,
     frozen_text::node_removed,
+    limits::Admission,
     problems::{Finding, Problems, kinds},
 };
 use flotilla_proto::{

@@ -4,7 +4,7 @@ use super::{Error, Inner, blobs::key};
 use crate::{
     blobstore::{self, BlobStore, Key},
     checksums::Check,
-    stores::{
+    storage::{
         integrity::{Damage, diagnose},
         marker,
     },

@@ -3,7 +3,7 @@
 use super::{Condition, Deleted, Error, Registry};
 use crate::{
     auth::{Delete, Grant},
-    keeping,
+    retention,
 };
 use flotilla_proto::oci::Reference;
 
@@ -32,7 +32,7 @@ impl Registry {
         condition: Option<Condition<'_>>,
         initiator: Initiator,
     ) -> Result<Deletion, Error> {
-        let runs_in = keeping::runs_in(&self.0.metadata.view()?, grant.repository(), reference)?;
+        let runs_in = retention::runs_in(&self.0.metadata.view()?, grant.repository(), reference)?;
         if initiator == Initiator::Replication && !runs_in.is_empty() {
             return Err(Error::Conflict(format!("it stays while the image runs in {}", runs_in.join(", "))));
         }

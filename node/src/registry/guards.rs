@@ -8,12 +8,12 @@
 use super::{Error, Registry, quotas::is_copy_from_home};
 use crate::{
     auth::{Grant, Kind, Push},
-    keeping::Rules,
     metadata::{
         self, View,
         query::{Order, RepositoryId},
         state::sites::{self, Fence, is_home},
     },
+    retention::Rules,
 };
 use bytes::Bytes;
 use flotilla_proto::{

@@ -43,6 +43,7 @@ mod trash;
 pub(crate) mod trust;
 mod uploads;
 pub(crate) mod walk;
+pub(crate) mod workers;
 mod write;
 
 pub(crate) use blobs::{Blob, Deleted};
@@ -63,11 +64,11 @@ pub(crate) use uploads::{Chunk, Committed, Source, Upload};
 pub(crate) use write::Upstreams;
 
 use crate::{
-    blobcache::Hot,
+    blobcache::BlobCache,
     blobstore::{BlobStore, buffers},
-    keeping,
     lifecycle::Lifecycle,
     metadata::{self, MetadataStore, View},
+    retention,
 };
 use commits::Commits;
 use merge::Merges;
@@ -99,7 +100,7 @@ struct Inner {
     /// Has a seat for each upload that hashes on another thread.
     hash_buffers: buffers::Pool,
     merge_queue: merge::MergeQueue,
-    rules: keeping::Latest,
+    rules: retention::Latest,
     threads: Threads,
     pulls: PullTracker,
     pushes: PushTracker,
@@ -110,14 +111,14 @@ struct Inner {
 
 impl Inner {
     /// The copies on this node. A directory needs none, and after a switch the store may be of another kind than at the start.
-    fn hot(&self) -> Option<&Arc<Hot>> {
+    fn hot(&self) -> Option<&Arc<BlobCache>> {
         self.settings.hot.as_ref().filter(|_| !self.blobs.links())
     }
 }
 
 impl Registry {
     /// The blob cache of this node, even if its store needs none at the moment.
-    pub(crate) fn blob_cache(&self) -> Option<&Arc<Hot>> {
+    pub(crate) fn blob_cache(&self) -> Option<&Arc<BlobCache>> {
         self.0.settings.hot.as_ref()
     }
 
@@ -143,7 +144,7 @@ impl Registry {
             rechecks,
             hash_buffers: hashing::buffer_pool(),
             merge_queue: merge::MergeQueue::default(),
-            rules: keeping::Latest::default(),
+            rules: retention::Latest::default(),
             threads: Threads::new(),
             pulls: PullTracker::default(),
             pushes: PushTracker::default(),
@@ -196,12 +197,12 @@ impl Registry {
     }
 
     /// The rules about what is kept in a repository, or in a folder that ends with a slash.
-    pub(crate) fn rules(&self, view: &View, repository: &str) -> Result<Arc<keeping::Rules>, metadata::Error> {
+    pub(crate) fn rules(&self, view: &View, repository: &str) -> Result<Arc<retention::Rules>, metadata::Error> {
         self.0.rules.at(view, repository)
     }
 
     /// The same without the document of any namespace.
-    pub(crate) fn policy_rules(&self, view: &View) -> Result<Arc<keeping::Rules>, metadata::Error> {
+    pub(crate) fn policy_rules(&self, view: &View) -> Result<Arc<retention::Rules>, metadata::Error> {
         self.0.rules.of(view)
     }
 

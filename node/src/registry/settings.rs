@@ -2,7 +2,7 @@
 
 use super::{LayerUrls, Upstreams};
 use crate::{
-    blobcache::Hot,
+    blobcache::BlobCache,
     config::{Config, Network},
 };
 use std::{net::IpAddr, sync::Arc, time::Duration};
@@ -18,7 +18,7 @@ pub(crate) struct Settings {
     /// Names that clients may not change, because they belong to other registries.
     pub upstreams: Option<Arc<dyn Upstreams>>,
     /// Copies of blobs on this node, if the store is slower than its disk.
-    pub hot: Option<Arc<Hot>>,
+    pub hot: Option<Arc<BlobCache>>,
     /// True if manifests, tags and blobs may be deleted.
     pub delete: bool,
     /// True if manifests and tags record who changed them, also while events are off.

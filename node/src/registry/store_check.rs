@@ -1,7 +1,7 @@
 //! Tells if this site can use its blob store. A replica that cannot is not up to date, and must not become the home.
 
 use super::Registry;
-use crate::stores::marker;
+use crate::storage::marker;
 use anyhow::Context as _;
 use bytes::Bytes;
 use parking_lot::Mutex;

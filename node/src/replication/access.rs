@@ -7,7 +7,7 @@
 mod removals;
 
 use super::{link::Course, local::failed};
-use crate::{clock, sites::access_hash};
+use crate::{clock, replication::sites::access_hash};
 use bytes::Bytes;
 use flotilla_client::transfer::Error;
 use flotilla_proto::metadata::{PREVIOUS_RELEASE, REVOCATION_LEVEL};

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     proxy::Proxy,
-    sites::Sites,
+    replication::sites::Sites,
     workers::{Report, Scope, Worker},
 };
 use async_trait::async_trait;

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     clock::millis,
-    sites::{is_label, pairing::settle},
+    replication::sites::{is_label, pairing::settle},
 };
 use bytes::Bytes;
 use flotilla_client::transfer::Error;

@@ -7,7 +7,7 @@ use crate::{
         state::sites::{is_home, is_own},
     },
     registry::Error,
-    sites::{
+    replication::sites::{
         Depth, Sites,
         pairing::{HEARD_STEP_MS, begin_epoch},
     },

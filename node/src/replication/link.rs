@@ -5,7 +5,7 @@ use super::{
     local::{Local, failed},
     site::{Site, Way},
 };
-use crate::{config::ReplicationRule, metadata::state::sites::is_home, proxy::client_for, sites::Sites};
+use crate::{config::ReplicationRule, metadata::state::sites::is_home, proxy::client_for, replication::sites::Sites};
 use flotilla_client::{
     self as client,
     http::Settings,

@@ -12,7 +12,7 @@
 //! tag that has a later time, which prevents both loops and rollbacks.
 //! Only an operator can overrule that.
 //!
-//! Between two Flotilla clusters, the site with the rule does all the work, in either direction (`crate::sites`).
+//! Between two Flotilla clusters, the site with the rule does all the work, in either direction (`crate::replication::sites`).
 
 mod access;
 mod cache;
@@ -32,6 +32,7 @@ mod review;
 mod runner;
 mod selection;
 mod site;
+pub(crate) mod sites;
 mod sync;
 mod synced_tags;
 #[cfg(test)]
@@ -50,7 +51,7 @@ use crate::{
     metadata::MetadataStore,
     problems::kinds,
     registry::Registry,
-    sites::Sites,
+    replication::sites::Sites,
     workers::{Report, Supervisor, Worker},
 };
 use anyhow::Context as _;

@@ -3,7 +3,7 @@
 use crate::{
     auth::Access,
     metadata::state::sites::is_own,
-    sites::{Sites, admission},
+    replication::sites::{Sites, permission},
     workers::{Report, Worker},
 };
 use async_trait::async_trait;
@@ -32,7 +32,7 @@ impl Worker for PairingReview {
         for before in pairings.into_iter().filter(|pairing| !is_own(pairing)) {
             let account = self.access.look_up(&before.account).await?;
             let mut reviewed = before.clone();
-            admission::review(&mut reviewed, &account, &self.access.newest_policy());
+            permission::review(&mut reviewed, &account, &self.access.newest_policy());
             if reviewed == before {
                 continue;
             }

@@ -1,6 +1,6 @@
 //! The repositories and tags that a rule means.
 
-use crate::{auth::matches, config::ReplicationRule, keeping::is_among};
+use crate::{auth::matches, config::ReplicationRule, retention::is_among};
 use flotilla_proto::{
     oci::{Digest, Reference, RepositoryName, Tag, attachment},
     wire::site::Item,

@@ -1,7 +1,7 @@
 //! A Flotilla cluster as a rule talks to it by `site.proto`: this one, or another.
 
 use super::local::failed;
-use crate::sites::{MESSAGE_BYTES_MAX, PATH, Sites, Visitor};
+use crate::replication::sites::{MESSAGE_BYTES_MAX, PATH, Sites, Visitor};
 use bytes::Bytes;
 use flotilla_client::{
     self as client,

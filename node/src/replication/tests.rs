@@ -6,8 +6,7 @@ use super::{
     sync::Outcome,
 };
 use crate::{
-    auth::Access,
-    auth::Grant,
+    auth::{Access, Grant},
     blobstore::memory::Memory,
     config::{self, ReplicationRule},
     lifecycle::Lifecycle,
@@ -17,7 +16,7 @@ use crate::{
         state::{MemoryTables, change_cluster, invariants},
     },
     registry::{NewManifest, Registry, Settings},
-    sites::Sites,
+    replication::sites::Sites,
 };
 use flotilla_client::registry::digest_of;
 use flotilla_proto::{

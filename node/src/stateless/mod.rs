@@ -10,7 +10,7 @@
 //! Four modules make the decisions, without I/O or a clock, so that the simulation in `benches` runs the same code: `tree` and `search`
 //! say which source to ask, `avoidance` which one to leave out, and `congestion` paces the fetches.
 //!
-//! `node::stateless` starts the same HTTP server, admission and cache as a member has, with the handler
+//! `server::stateless` starts the same HTTP server, admission and cache as a member has, with the handler
 //! `http::stateless`. A member answers the `GET` of a blob with an offer: its size, and a ticket.
 //! Peers and members have the same route for blocks; a peer asks a member to verify the ticket.
 
@@ -39,7 +39,7 @@ pub(crate) use relay::{Relayed, RelayedBody};
 pub(crate) use removals::{REMOVALS_PARAMETER, removals_page};
 pub(crate) use tree::BlockName;
 
-use crate::{blobcache::Hot, config, lifecycle::Lifecycle, telemetry::Throttle};
+use crate::{blobcache::BlobCache, config, lifecycle::Lifecycle, telemetry::Throttle};
 use anyhow::Context as _;
 use avoidance::Avoidance;
 use congestion::Congestion;
@@ -92,7 +92,7 @@ pub(crate) enum Error {
 pub(crate) struct StatelessNode {
     members: Members,
     peers: Option<Peers>,
-    hot: Arc<Hot>,
+    hot: Arc<BlobCache>,
     /// Reads signed URLs.
     bucket: Client,
     /// Set after the bucket has failed, for example because a firewall lets only members through.
@@ -112,7 +112,7 @@ impl StatelessNode {
     pub(crate) async fn open(
         config: &config::Stateless,
         peer_scheme: &'static str,
-        hot: Arc<Hot>,
+        hot: Arc<BlobCache>,
         lifecycle: &Lifecycle,
         registry: &mut Registry,
     ) -> anyhow::Result<Arc<Self>> {

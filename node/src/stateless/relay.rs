@@ -17,8 +17,8 @@ use super::{
     server::Server,
 };
 use crate::{
-    admission::FREE_BYTES_MAX,
     blobstore::{self, ByteStream},
+    limits::FREE_BYTES_MAX,
 };
 use bytes::Bytes;
 use flotilla_client::http::Reply;

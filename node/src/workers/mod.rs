@@ -1,24 +1,14 @@
-//! Background workers. Each pass compares the actual state with the desired one and takes one bounded step towards it.
+//! The supervisor of background workers, which live with their features. Each pass compares the actual state with the desired
+//! one and takes one bounded step towards it.
 //!
 //! Workers have no state of their own that matters: what they remember between passes only saves work. So a missed pass costs
-//! time but no correctness, and any node can continue where another stopped. `upload_reaper` is the simplest example: it reads
-//! the due items, then proposes a change that is safe to repeat.
+//! time but no correctness, and any node can continue where another stopped. `registry::workers::upload_reaper` is the simplest
+//! example: it reads the due items, then proposes a change that is safe to repeat.
 
-pub(crate) mod audit_marks;
-pub(crate) mod blob_cache;
-pub(crate) mod blocks;
-pub(crate) mod credentials;
-pub(crate) mod merge;
 mod metrics;
 pub(crate) mod pace;
-pub(crate) mod people;
-pub(crate) mod pulls;
-pub(crate) mod retention;
-pub(crate) mod robot_uses;
 pub(crate) mod settings;
 mod supervisor;
-pub(crate) mod token_keys;
-pub(crate) mod upload_reaper;
 
 pub(crate) use supervisor::Supervisor;
 

@@ -56,7 +56,7 @@ fn document() -> String {
 
 #[test]
 fn the_document_is_fresh() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/src/web/operations.yaml");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/src/ui/operations.yaml");
     if std::env::var_os("FLOTILLA_WRITE_DOCS").is_some() {
         fs::write(&path, document()).unwrap();
     }

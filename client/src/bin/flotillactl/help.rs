@@ -4,7 +4,7 @@
 //! use the template.
 
 use clap::Command;
-use flotilla_client::manners;
+use flotilla_client::common_commands;
 
 struct Group {
     /// Begins with "Commands": the test of released interfaces finds the lists by that.
@@ -44,7 +44,7 @@ pub(crate) fn grouped(program: Command) -> Command {
 
 /// All commands, also those that are added during parsing.
 fn summaries(program: &Command) -> Vec<Summary> {
-    let shared = manners::complete(Command::new("flotillactl"))
+    let shared = common_commands::complete(Command::new("flotillactl"))
         .subcommand(Command::new("help").about("Print this message or the help for a command"));
 
     let summary = |command: &Command| Summary {
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn every_command_is_in_exactly_one_group() {
-        let mut program = manners::complete(grouped(Arguments::command().version("1"))).term_width(0);
+        let mut program = common_commands::complete(grouped(Arguments::command().version("1"))).term_width(0);
         let help = program.render_help().to_string();
 
         let lists = help.split("\n\n").filter(|section| section.starts_with("Commands"));

@@ -62,7 +62,7 @@ mod workers;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use connection::Node;
-use flotilla_client::{flags, manners, platform};
+use flotilla_client::{common_commands, flags, platform};
 use std::{env, ffi::OsString, process::ExitCode};
 
 /// Manage Flotilla clusters and their images
@@ -199,7 +199,7 @@ async fn run() -> anyhow::Result<ExitCode> {
     let version =
         flags::version("", git_version::git_version!(args = ["--always", "--abbrev=7", "--exclude=*"], fallback = ""));
     let program = help::grouped(Arguments::command().version(version));
-    let matches = manners::parse(program.clone());
+    let matches = common_commands::parse(program.clone());
     let Arguments { mut command, mut node } = Arguments::from_arg_matches(&matches)?;
     // A stored login that cannot be read must not prevent a new one.
     let logs_in = matches!(

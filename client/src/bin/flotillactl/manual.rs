@@ -2,11 +2,11 @@
 
 use super::Arguments;
 use clap::{Arg, Command, CommandFactory as _};
-use flotilla_client::manners;
+use flotilla_client::common_commands;
 use std::path::Path;
 
 fn manual() -> String {
-    let program = manners::complete(Arguments::command());
+    let program = common_commands::complete(Arguments::command());
     let options = table(program.get_arguments().filter(|argument| argument.is_global_set()));
     let mut text = include_str!("manual.md").replace("{options}\n", &options);
     program.get_subcommands().for_each(|command| text += &section("", command));
@@ -21,7 +21,7 @@ fn section(group: &str, command: &Command) -> String {
     }
     let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
     let (summary, rest) = about.split_once("\n\n").unwrap_or((&about, ""));
-    let examples = manners::examples(command).join("\n");
+    let examples = common_commands::examples(command).join("\n");
     let text = format!("\n### {name}\n\n{}\n\n```sh\n{examples}\n```\n", format!("{summary}. {rest}").trim_end());
     match command.get_arguments().next() {
         Some(_) => format!("{text}\n{}{members}", table(command.get_arguments())),
@@ -59,5 +59,5 @@ fn the_manual_is_fresh() {
 
 #[test]
 fn each_command_has_examples_that_parse() {
-    assert_eq!(manners::flaws(Arguments::command().version("1")), [""; 0]);
+    assert_eq!(common_commands::flaws(Arguments::command().version("1")), [""; 0]);
 }

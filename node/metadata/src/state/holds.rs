@@ -1,5 +1,5 @@
 //! What keeps an image from automatic removal. Retention, collection and the eviction of cached images ask here, and so do `why`,
-//! the plan of a policy and the page. `keeping::fate` adds the rules that name tags.
+//! the plan of a policy and the page. `retention::decision` adds the rules that name tags.
 //!
 //! Apply uses these answers from feature level 5 on, so they may only change with a feature level.
 

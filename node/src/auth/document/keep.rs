@@ -1,7 +1,7 @@
 //! The keys of the policy about what is kept.
 
 use super::{Item, Reader, Template, is_pattern, list};
-use crate::{config, keeping};
+use crate::{config, retention};
 use flotilla_proto::{
     admin::namespaces::EACH_NAMESPACE,
     metadata::UNDO_MS,
@@ -74,7 +74,7 @@ pub(super) fn immutable_line(set: &wire::TagSet) -> String {
 }
 
 pub(super) fn retention_line(rule: &wire::RetentionRule) -> String {
-    let counts = keeping::counts(rule);
+    let counts = retention::counts(rule);
     let values = [
         ("last", counts.tags),
         ("lastimages", counts.images),

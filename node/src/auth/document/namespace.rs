@@ -2,7 +2,7 @@
 //!
 //! Each document has a record of its own, which a request finds by the first part of the repository's name. So a
 //! document has no effect elsewhere, and the cost of a request does not grow with the number of documents. `auth`,
-//! `keeping` and `trust` each combine it with the policy, and cache the result under the versions of both. Guards and
+//! `retention` and `trust` each combine it with the policy, and cache the result under the versions of both. Guards and
 //! removals carry both versions, too.
 //!
 //! The owners and the quota that an admin sets are in the same record, outside its text (`auth::steward::ownership`).

@@ -4,10 +4,9 @@ use super::{
     Steward, WARNINGS_MAX, compare,
     warnings::{about_patterns, loss},
 };
-use crate::auth::Obstacle;
 use crate::{
     auth::{
-        Caller,
+        Caller, Obstacle,
         confirmation::{matches_digest_tags, retention, weigh},
         document::Document,
         plan::{Change, DocumentPlan},
@@ -17,8 +16,8 @@ use crate::{
     },
     clock,
     config::whole_yaml,
-    keeping,
     metadata::{self, View},
+    retention,
     warning::Warning,
 };
 use flotilla_proto::{
@@ -201,7 +200,7 @@ pub(super) fn ensure_room_for_document(view: &View, in_force: &wire::Policy) -> 
 
 /// The quota that counts for a whole namespace.
 pub(super) fn quota(policy: &wire::Policy, name: &str, document: &wire::Policy) -> Option<u64> {
-    keeping::Rules::new(policy.clone(), 0).with(name, wire::Namespace::default(), document.clone()).quota(name)
+    retention::Rules::new(policy.clone(), 0).with(name, wire::Namespace::default(), document.clone()).quota(name)
 }
 
 /// The entry of a change in the activity.
@@ -290,7 +289,7 @@ fn forecast(
     plan: &mut DocumentPlan,
 ) -> Result<(), metadata::Error> {
     let record = wire::Namespace { applied_mono: view.mono()?, ..Default::default() };
-    let (removals, warnings) = keeping::Latest::default().of(view)?.with(name, record, next.clone()).plan(view)?;
+    let (removals, warnings) = retention::Latest::default().of(view)?.with(name, record, next.clone()).plan(view)?;
     plan.removals = removals.map(|removals| {
         let mut removals = weigh(
             removals,

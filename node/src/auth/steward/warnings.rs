@@ -9,13 +9,13 @@ use crate::{
         Right,
         document::Document,
         pattern::{Template, covers},
-        people::accounts,
         records::Error,
         robots::{self, Allowed, first_missing},
         rules::{Identity, Rules},
+        sso::accounts,
     },
-    keeping::patterns,
     metadata::{self, View},
+    retention::patterns,
     warning::Warning,
 };
 use flotilla_client::words::{count, duration};

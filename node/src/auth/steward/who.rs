@@ -4,10 +4,10 @@ use super::{Audience, Steward, source_of};
 use crate::{
     auth::{
         Policy, Right,
-        people::accounts,
         records::Error,
         robots::{self, Robot},
         rules::{Identity, Reason},
+        sso::accounts,
     },
     metadata::{self, View},
 };

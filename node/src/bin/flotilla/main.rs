@@ -1,4 +1,4 @@
-//! The server program. Its code is in `flotilla_node::program`.
+//! The server program. Its code is in `flotilla_node::cli`.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -9,5 +9,5 @@ static MANUAL: include_dir::Dir<'_> = include_dir::include_dir!("$CARGO_MANIFEST
 pub(crate) fn main() -> std::process::ExitCode {
     // Cargo compiles a crate that asks git again after each commit, so the library must not ask.
     let commit: &str = git_version::git_version!(args = ["--always", "--abbrev=7", "--exclude=*"], fallback = "");
-    flotilla_node::program::main(commit, &MANUAL)
+    flotilla_node::cli::main(commit, &MANUAL)
 }

@@ -2,11 +2,11 @@
 
 use super::{Bucket, Content};
 use crate::{
-    admission::{Charge, Pass},
     blobstore::{
         ByteStream, Error, Key, Operation,
         resume::{Reopen, STALL_MAX, resuming},
     },
+    limits::{Charge, Pass},
 };
 use async_trait::async_trait;
 use bytes::Bytes;

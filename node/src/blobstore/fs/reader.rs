@@ -1,8 +1,10 @@
 use super::{Shared, blocking, failed};
-use crate::admission::SMALL_PIECE;
-use crate::blobstore::{
-    ByteStream, Error, Key,
-    pieces::{PIECE, fill},
+use crate::{
+    blobstore::{
+        ByteStream, Error, Key,
+        pieces::{PIECE, fill},
+    },
+    limits::SMALL_PIECE,
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};

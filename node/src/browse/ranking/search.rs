@@ -7,13 +7,13 @@ use super::{
 use crate::{
     auth::{Listing, Scope},
     browse::{Filter, reported::reported_images},
-    keeping::runs_in,
     metadata::{View, query::RepositoryId},
     registry::{
         Error, Registry,
         trust::report_cache::Entry,
         walk::{Place, Walk},
     },
+    retention::runs_in,
     trust::findings::describe,
 };
 use flotilla_proto::{

@@ -3,8 +3,7 @@
 use super::{world::digest, *};
 use crate::{
     auth::{Grant, Pull},
-    registry::{Body, Chunk, Error},
-    workers::merge::BlobMerger,
+    registry::{Body, Chunk, Error, workers::merge::BlobMerger},
 };
 use flotilla_proto::oci::{Algorithm, Digest};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};

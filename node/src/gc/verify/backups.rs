@@ -2,7 +2,7 @@
 //! difference, and repaired.
 
 use super::{LOOKS, PAGE, Run};
-use crate::{blobstore::BlobStore, metadata::query::Blob, rate::Rate, stores::repair::transfer::Copied};
+use crate::{blobstore::BlobStore, metadata::query::Blob, rate::Rate, storage::repair::transfer::Copied};
 use anyhow::Context as _;
 use async_trait::async_trait;
 use flotilla_proto::{oci::Digest, wire::metadata::Segment};

@@ -6,7 +6,8 @@ use crate::{
     blobstore, config,
     proxy::{self, Eviction, Limits, Names, Nodes, Parts, Proxy, Tagging},
     raft::{Content, Handler},
-    workers::{Worker, pulls::LastPulls},
+    registry::workers::pulls::LastPulls,
+    workers::Worker,
 };
 use flotilla_proto::oci::RepositoryName;
 use futures_util::{FutureExt as _, StreamExt as _, future::join_all, stream};
@@ -572,7 +573,7 @@ async fn a_report_protects_the_cached_images_of_short_and_full_names() {
         ..Default::default()
     };
     let scope = crate::auth::Listing::of_operator().scope();
-    crate::running::RunningImages::of(&world.cache.registries[0])
+    crate::retention::running::RunningImages::of(&world.cache.registries[0])
         .report("host", "robot:host", scope, report)
         .await
         .unwrap();

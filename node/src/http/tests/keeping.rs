@@ -1,10 +1,13 @@
-//! Immutable tags, rights for some tags, quotas, histories and pulls, as clients see them. `workers::retention` has retention.
+//! Immutable tags, rights for some tags, quotas, histories and pulls, as clients see them. `retention::worker` has retention.
 
 use super::{
     accounts::{Stage, basic},
     *,
 };
-use crate::{metadata::Outcome, metadata::state::invariants, operator::Desk};
+use crate::{
+    admin::Desk,
+    metadata::{Outcome, state::invariants},
+};
 use flotilla_proto::admin::keeping::Rollback;
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -149,7 +149,7 @@ async fn an_image_that_expired_just_before_a_pause_returns_with_its_signatures()
     cluster.metadata.apply(Command::SetGcMode(pause)).unwrap();
     cluster.get(&sbom_path).await.expect(404);
 
-    crate::operator::Desk::new(cluster.registries[0].clone()).undelete("app", &image.to_string()).await.unwrap();
+    crate::admin::Desk::new(cluster.registries[0].clone()).undelete("app", &image.to_string()).await.unwrap();
     cluster.get(&format!("/v2/app/manifests/{signature}")).await.expect(200);
     cluster.get(&sbom_path).await.expect(200);
 }

@@ -13,7 +13,7 @@ use super::{
     accounts::{Stage, basic},
     *,
 };
-use crate::{metadata::state::invariants, operator::Desk};
+use crate::{admin::Desk, metadata::state::invariants};
 use flotilla_proto::{
     admin::access::Plan,
     metadata::{FEATURE_LEVEL, SAFE_ACCESS_LEVEL},

@@ -4,7 +4,7 @@ use super::{
     access::{access, seed},
     *,
 };
-use crate::{auth::Logins, browse::Browser, config::Served, http::Web, operator::Desk, web::assets};
+use crate::{admin::Desk, auth::Logins, browse::Browser, config::Served, http::Web, ui::assets};
 use std::time::Duration;
 
 pub(super) const OURS: (&str, &str) = ("sec-fetch-site", "same-origin");

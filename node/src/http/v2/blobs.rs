@@ -1,20 +1,22 @@
 use super::{Context, blocks, deleted, empty, mark_degraded};
-use crate::auth::{Grant, Pull};
-use crate::blobstore::ByteStream;
-use crate::events::Pulled;
-use crate::http::{
-    Client,
-    body::Body,
-    conditions,
-    error::Error,
-    headers,
-    multipart::Multipart,
-    ollama,
-    range::{self, Wanted},
+use crate::{
+    auth::{Grant, Pull},
+    blobstore::ByteStream,
+    http::{
+        Client,
+        body::Body,
+        conditions,
+        error::Error,
+        headers,
+        multipart::Multipart,
+        ollama,
+        range::{self, Wanted},
+    },
+    proxy::{self, Arriving, Image, Kind, Proxy},
+    registry::{self, Blob, Registry, Served},
+    stateless::{RemoteBlob, protocol::Wants},
+    webhooks::Pulled,
 };
-use crate::proxy::{self, Arriving, Image, Kind, Proxy};
-use crate::registry::{self, Blob, Registry, Served};
-use crate::stateless::{RemoteBlob, protocol::Wants};
 use flotilla_proto::oci::{Digest, ErrorCode, RepositoryName};
 use futures_util::{StreamExt, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};

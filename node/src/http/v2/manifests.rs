@@ -1,7 +1,6 @@
 use super::{Context, deleted, empty, endpoint::PathError, mark_degraded, mark_stale};
 use crate::{
     auth::{Grant, Pull},
-    events::Pulled,
     http::{
         body::{Body, CollectError},
         conditions,
@@ -14,6 +13,7 @@ use crate::{
         self, Condition, Deletion, Initiator, Manifest, NewManifest, Puller, Served,
         past_pulls::{self, Asked, PastPull},
     },
+    webhooks::Pulled,
 };
 use bytes::Bytes;
 use flotilla_client::transfer::{AUTOMATIC, PULLED, PUSHED};

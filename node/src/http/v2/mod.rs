@@ -18,11 +18,13 @@ use super::headers;
 use super::ollama;
 use super::origin::Origin;
 use super::request_info;
-use crate::auth::{Caller, Grant, Kind, Listing, Pull};
-use crate::events::Pulled;
-use crate::metadata::RequestInfo;
-use crate::proxy::{Image, Proxy};
-use crate::registry::Deleted;
+use crate::{
+    auth::{Caller, Grant, Kind, Listing, Pull},
+    metadata::RequestInfo,
+    proxy::{Image, Proxy},
+    registry::Deleted,
+    webhooks::Pulled,
+};
 use endpoint::Endpoint;
 use flotilla_proto::oci::RepositoryName;
 use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};

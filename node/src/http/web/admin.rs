@@ -8,7 +8,7 @@ use crate::{
     },
     http::{body::Body, error::Error},
     registry,
-    web::{
+    ui::{
         Markup,
         admin::{AdminPage, Draft, EventSearch, KEPT_FIELDS, Section},
         namespace::table,

@@ -7,7 +7,7 @@ use super::{
     target::{Read, RobotAction, Target},
 };
 use crate::{
-    auth::{Caller, Resource, people::Freshness},
+    auth::{Caller, Resource, sso::Freshness},
     http::{
         body::Body,
         challenge,
@@ -18,7 +18,7 @@ use crate::{
         v2::endpoint::PathError,
     },
     metadata::backup,
-    web::assets::OPENAPI,
+    ui::assets::OPENAPI,
 };
 use http::{Method, Response};
 use serde::Deserialize;

@@ -5,6 +5,7 @@ use super::{
     target::{Change, Form, Read},
 };
 use crate::{
+    admin::{IfPresent, storage::untagged_removal},
     auth::{Caller, Delete, Denied, Grant, Kind, Pull, Right, Role},
     browse::{Download, Found, Selection},
     config::address,
@@ -18,10 +19,8 @@ use crate::{
         request_info::{self, RequestId},
         v2::endpoint::PathError,
     },
-    operator::IfPresent,
-    operator::storage::untagged_removal,
     registry::{self, Selected},
-    web::{
+    ui::{
         Answer, Frame, Markup,
         cluster::{self, Cluster},
         forms, image, lists,

@@ -9,7 +9,7 @@ use crate::{
     browse::{Filter, Selection},
     clock,
     http::{body::Body, error::Error, query::Query},
-    web::{Frame, findings, ranking},
+    ui::{Frame, findings, ranking},
 };
 use flotilla_proto::{
     admin::findings::{Grouping, ROWS_MAX, SearchFindings},

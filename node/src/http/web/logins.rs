@@ -12,7 +12,7 @@ use crate::{
         body::Body,
         error::{self, Error},
     },
-    web::{Frame, logins},
+    ui::{Frame, logins},
 };
 use flotilla_proto::admin::access::Logins;
 use http::{Response, StatusCode};

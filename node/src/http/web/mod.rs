@@ -3,7 +3,7 @@
 //! `Authorization`.
 //!
 //! A request passes a barrier, has its login checked, and gets one answer from `browse`. The API sends that
-//! value as JSON, and `web` shows it as HTML. Operators get the same answers (`operator::images`). The pages of owners
+//! value as JSON, and `ui` shows it as HTML. Operators get the same answers (`admin::images`). The pages of owners
 //! and admins only call operations. The charts of the overview come from `metadata::state::usage_days`, which apply
 //! writes with pushes and with the counts of pulls.
 
@@ -27,7 +27,7 @@ mod users;
 pub(super) use call::Call;
 
 use super::{body::Body, front::Setup, headers, origin::Origin, route::Route};
-use crate::{auth::Logins, browse::Browser, config::Served, operator::Desk};
+use crate::{admin::Desk, auth::Logins, browse::Browser, config::Served};
 use flotilla_proto::admin::Status;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Response, StatusCode, header, request::Parts};

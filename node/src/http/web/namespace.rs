@@ -4,7 +4,7 @@ use super::operations::Page;
 use crate::{
     auth::{self, Role},
     http::{body::Body, error::Error, v2::endpoint::PathError},
-    web::namespace::{self as pages, Content, Form, Tab},
+    ui::namespace::{self as pages, Content, Form, Tab},
 };
 use flotilla_proto::admin::{
     access::{ListRobots, Password},

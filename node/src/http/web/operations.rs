@@ -7,6 +7,7 @@ use super::{
     ui::AUTH,
 };
 use crate::{
+    admin::{ExplainObstacle, Reply, User},
     auth::{
         self, Caller, Obstacle, Role,
         plan::{DocumentPlan, OwnershipEffects},
@@ -20,9 +21,8 @@ use crate::{
         request_info,
         v2::endpoint::PathError,
     },
-    operator::{ExplainObstacle, Reply, User},
     registry,
-    web::{Frame, Markup, sentences},
+    ui::{Frame, Markup, sentences},
 };
 use flotilla_proto::admin::{
     access::Plan,

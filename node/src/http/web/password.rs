@@ -14,7 +14,7 @@ use crate::{
         error::{self, Error},
         query::Query,
     },
-    web::{Frame, password},
+    ui::{Frame, password},
 };
 use flotilla_proto::admin::{access::Password, users::ChangePassword};
 use http::{Response, StatusCode};

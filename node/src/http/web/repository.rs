@@ -3,7 +3,7 @@
 use super::operations::Page;
 use crate::{
     http::{body::Body, error::Error},
-    web::repository as pages,
+    ui::repository as pages,
 };
 use flotilla_proto::{
     admin::{

@@ -9,6 +9,7 @@ use super::{
     ui::AUTH,
 };
 use crate::{
+    admin::{ChangedRobot, RobotAuthority},
     auth::{
         Caller, NotVerified, Role,
         robots::{Manager, Robots},
@@ -20,8 +21,7 @@ use crate::{
         query::Query,
         route::is_read,
     },
-    operator::{ChangedRobot, RobotAuthority},
-    web::{Frame, robots, sentences},
+    ui::{Frame, robots, sentences},
 };
 use flotilla_proto::admin::{
     access::{

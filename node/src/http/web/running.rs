@@ -5,7 +5,7 @@ use crate::{
     auth::{Caller, Right},
     http::{body::Body, error::Error},
     registry,
-    running::RunningImages,
+    retention::running::RunningImages,
 };
 use flotilla_proto::admin::running::{REPORT_BYTES_MAX, is_source_name};
 use http::Response;

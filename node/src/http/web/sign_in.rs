@@ -11,10 +11,10 @@ use crate::{
     auth::{
         Begun, Caller, Login, Logins, NotVerified, Person, StoredLogins,
         local_users::MUST_CHANGE,
-        people::{Callback, Freshness, Provider, SignInError},
+        sso::{Callback, Freshness, Provider, SignInError},
     },
     http::{audit::Act, body::Body, error::Error, headers, query::Query, v2::endpoint::PathError},
-    web::{Frame, forms, password},
+    ui::{Frame, forms, password},
 };
 use http::{Response, StatusCode, header};
 use std::{sync::Arc, time::Duration};

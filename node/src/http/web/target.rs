@@ -1,6 +1,6 @@
 //! Paths of the web page and of its API.
 
-use crate::{http::v2::endpoint::PathError, web::admin::Section};
+use crate::{http::v2::endpoint::PathError, ui::admin::Section};
 use flotilla_proto::{
     admin::{ask::Ask, operations::Operation},
     oci::{Digest, DigestPrefix, Reference, ReferenceError, RepositoryName},

@@ -20,7 +20,7 @@ use crate::{
     },
     metadata::backup,
     registry,
-    web::{Frame, admin::Section, assets, confirmation, forms, logins, manual, overview, own_access, password, robots},
+    ui::{Frame, admin::Section, assets, confirmation, forms, logins, manual, overview, own_access, password, robots},
 };
 use flotilla_proto::{
     admin::{namespaces::namespace_of, overview::GetOverview, own_access::GetOwnAccess},

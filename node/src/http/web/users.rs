@@ -4,7 +4,7 @@ use super::{admin::INCOMPLETE, operations::Page};
 use crate::{
     http::{body::Body, error::Error},
     registry,
-    web::admin::Section,
+    ui::admin::Section,
 };
 use flotilla_proto::admin::{
     accounts::{BlockAccount, UnblockAccount},

@@ -1,7 +1,7 @@
 //! Changes the cluster's membership. One task per node makes all changes, and only while the node is the leader. In
 //! openraft, concurrent changes could interleave and leave a joint membership behind.
 //!
-//! A new disk joins as a learner with a new node id. `seats` has the rules by which learners become voters. Operators
+//! A new disk joins as a learner with a new node id. `voters` has the rules by which learners become voters. Operators
 //! can request changes from any node, which forwards them to the leader.
 //!
 //! A failure is only noticed after 1.5 s, so the leader asks the future voters once more right before a change. A voter
@@ -9,11 +9,11 @@
 //! command. Nodes tell each other their zones in their answers.
 //!
 //! A member is removed if it is silent and a new disk has its address, or if it is a learner that has been silent for
-//! `cluster.forgetafter`. Only operators remove other members (`operator::nodes`).
+//! `cluster.forgetafter`. Only operators remove other members (`admin::nodes`).
 
-mod seats;
+mod voters;
 
-pub(super) use seats::ELASTIC_MIN;
+pub(super) use voters::ELASTIC_MIN;
 
 use super::{
     quorum::{self, was_removed},
@@ -21,9 +21,9 @@ use super::{
     storage::state_machine::compaction,
     types::{DiskId, NodeInfo, StoredMembership, TypeConfig},
 };
-use crate::frozen_text::node_removed;
 use crate::{
     config::{self, Voters},
+    frozen_text::node_removed,
     metadata::{Command, Outcome},
 };
 use flotilla_proto::{
@@ -32,7 +32,6 @@ use flotilla_proto::{
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{ChangeMembers, RaftMetrics, ServerState, async_runtime::watch::WatchReceiver as _, raft::Precondition};
-use seats::{Facts, Step};
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
@@ -44,6 +43,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior},
 };
 use tonic::Status;
+use voters::{Facts, Step};
 
 /// Largest number of calls that wait for the task.
 const CALLS_MAX: usize = 64;
@@ -217,7 +217,7 @@ impl Task {
         if facts.is_settled && self.declared().is_some() {
             self.record_voters(facts.wanted).await;
         }
-        let Some(step) = seats::next_step(&facts) else {
+        let Some(step) = voters::next_step(&facts) else {
             if self.cluster.as_ref().is_some_and(|cluster| cluster.auto_upgrade) {
                 feature_level::upgrade_automatically(&self.replica).await;
             }
@@ -246,7 +246,7 @@ impl Task {
         if !facts.is_settled || facts.is_joint {
             return Ok(false);
         }
-        let step = match seats::step_for(&facts, change) {
+        let step = match voters::step_for(&facts, change) {
             Ok(Some(step)) => step,
             Ok(None) => return Ok(true),
             // After its start, this node has not heard everybody yet.
@@ -279,7 +279,7 @@ impl Task {
         let passed = std::mem::replace(&mut self.looked, Instant::now()).elapsed();
         let ago = heard.iter().map(|(id, last)| (*id, last.as_ref().map(|(ago, _)| *ago)));
         let ago: BTreeMap<_, _> = ago.chain([(me, Some(Duration::ZERO))]).collect();
-        self.silent = seats::count_silence(&self.silent, &voters, passed, replica.options.review * 2, &ago);
+        self.silent = voters::count_silence(&self.silent, &voters, passed, replica.options.review * 2, &ago);
         // Nothing is known of a member that is not asked: it takes no seat, but its time of silence does not run.
         let is_skipped = |id: u64| replica.agreement.scope.skips(id);
         for (_, time) in self.silent.iter_mut().filter(|(id, _)| is_skipped(**id)) {

@@ -1,7 +1,7 @@
 //! Recovery of a cluster that has lost its quorum, from the data directory of one stopped node. The node becomes the only member
 //! of a new cluster with the same content.
 //!
-//! `command::recover` calls the steps in order: [`Survivor::begin`], then the marker of the blob store, then [`Survivor::finish`].
+//! `cli::commands::recover` calls the steps in order: [`Survivor::begin`], then the marker of the blob store, then [`Survivor::finish`].
 //! All steps can be repeated. After a crash, the next run continues with the same plan, and until the end the node does not start.
 
 pub(in crate::raft) mod convert;
@@ -16,8 +16,8 @@ use crate::{
         error::Error,
         options::Options,
         replica::{
+            backup_log::{self, Failure, Finding, Testimony, Unread},
             compare::DIVERGED,
-            witness::{self, Failure, Finding, Testimony, Unread},
         },
         storage::{
             dir::if_exists,
@@ -156,13 +156,13 @@ impl Survivor {
 
     /// Compares the log with the archive of its cluster.
     pub async fn examine(&self, archive: &Testimony) -> Result<Result<Finding, Unread>, Error> {
-        split(witness::examine(&self.log, self.applied()?, archive).await)
+        split(backup_log::examine(&self.log, self.applied()?, archive).await)
     }
 
     /// Takes the entries after the index `after` from the archive. This is no recovery yet: the node could still start in its old
     /// cluster.
     pub async fn complete(&mut self, after: u64, archive: &Testimony) -> Result<Result<u64, Unread>, Error> {
-        let completed = split(witness::complete(&self.log, self.applied()?, after, archive).await)?;
+        let completed = split(backup_log::complete(&self.log, self.applied()?, after, archive).await)?;
         let failed = |error| Error::Io("the completed log could not be read", error);
         self.entries = self.log.try_get_log_entries(convert::next_index(self.applied()?)..).await.map_err(failed)?;
         self.found = convert::look(&self.state, &self.entries, self.skip, &self.member).map_err(failed)?;

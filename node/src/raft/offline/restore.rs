@@ -1,4 +1,4 @@
-//! Builds the metadata of a cluster from an archived snapshot and log entries (`stores::archive::restore`). The data directory contains the
+//! Builds the metadata of a cluster from an archived snapshot and log entries (`backup::restore`). The data directory contains the
 //! new state in a folder of its own until it is complete.
 
 use super::{aside::Aside, recover::convert};

@@ -1,4 +1,4 @@
-//! Interface of Raft for the archive of the metadata (`stores::archive`): committed entries and states without secrets, and the answers that
+//! Interface of Raft for the archive of the metadata (`backup`): committed entries and states without secrets, and the answers that
 //! wait for it (`backup.sync`).
 
 use crate::raft::{

@@ -1,4 +1,4 @@
-//! Compares running nodes with each other: the hashes of their histories, and their last committed entries. `admission`
+//! Compares running nodes with each other: the hashes of their histories, and their last committed entries. `disk_check`
 //! does the same for a starting node.
 //!
 //! The majority is right: a node with a different history stops and joins as a new node. Nodes that differ accept no

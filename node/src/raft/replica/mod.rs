@@ -3,6 +3,7 @@
 //! A DNS name in `cluster.peers` is resolved again whenever a node searches for the others.
 
 pub(super) mod archive;
+pub(crate) mod backup_log;
 pub(super) mod barrier;
 pub(super) mod compare;
 pub(super) mod elections;
@@ -16,7 +17,6 @@ pub(crate) mod step;
 pub(super) mod succession;
 pub(super) mod upkeep;
 pub(super) mod validate;
-pub(crate) mod witness;
 
 use super::{
     error::Error,
@@ -107,7 +107,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Starts openraft with the opened log and state, on the calling runtime. `agreement` is the result of `admission`.
+    /// Starts openraft with the opened log and state, on the calling runtime. `agreement` is the result of `disk_check`.
     pub(crate) async fn start(
         opened: &Opened,
         machine: StateMachine,

@@ -1,6 +1,6 @@
 //! Chooses the node that takes missing entries from the archive, as a pure function.
 
-use super::witness;
+use super::backup_log;
 use crate::raft::types::{LogId, log_id_from_wire};
 use flotilla_proto::wire::cluster as wire;
 use std::cmp::Reverse;
@@ -51,7 +51,7 @@ impl Log {
 
     /// True if the node has this role, and may have the entry `end`.
     pub(crate) fn has(&self, role: Role, end: LogId) -> bool {
-        self.role == role && witness::reaches(self.last, end)
+        self.role == role && backup_log::reaches(self.last, end)
     }
 }
 

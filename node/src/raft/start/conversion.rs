@@ -17,7 +17,7 @@ use crate::raft::{
         Old, failed,
         switch::{self, Switch},
     },
-    replica::witness::Objection,
+    replica::backup_log::Objection,
     storage::identity::Member,
     types::log_id_to_wire,
 };

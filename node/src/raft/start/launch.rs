@@ -1,6 +1,6 @@
 //! Starts the replica and its tasks, once the node has an id.
 
-use super::{addresses, admission};
+use super::{addresses, disk_check};
 use crate::raft::{
     error::{self, Error, Failure},
     host::{Host, Parts},
@@ -39,7 +39,7 @@ pub(super) async fn start_replica(
     host.spawn(addresses::seek(host.clone()));
     let lines = Lines::new(opened.me.clone(), host.peers.clone(), host.outside.clone());
     let (options, metrics) = (host.options.clone(), host.metrics.clone());
-    let admitted = host.stopping.run_until_cancelled(admission::pass(host, &opened)).await;
+    let admitted = host.stopping.run_until_cancelled(disk_check::pass(host, &opened)).await;
     host.wait.store(None);
     let replica = match admitted.unwrap_or_else(|| Err(Error::Raft("the node is stopping".to_owned()))) {
         Ok(agreement) => {

@@ -1,7 +1,7 @@
 //! Work that concerns all members, but needs no leader: their load, and their turns to rewrite the state file.
 
 use super::RaftStore;
-use crate::{admission::Admission, raft::storage::state_machine::StateHandle};
+use crate::{limits::Admission, raft::storage::state_machine::StateHandle};
 use flotilla_proto::{admin::load::Load, wire::cluster as wire};
 use futures_util::future::join_all;
 use std::{io, sync::Arc, time::Duration};

@@ -1,4 +1,4 @@
-//! Reads of the log and the state for the archive of the metadata (`stores::archive`).
+//! Reads of the log and the state for the archive of the metadata (`backup`).
 
 use super::RaftStore;
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
         replica::{
             Replica,
             archive::{Archived, StateCopy, without_secrets},
-            witness::{self, Failure, Finding, Testimony, Unread},
+            backup_log::{self, Failure, Finding, Testimony, Unread},
         },
     },
 };
@@ -46,7 +46,7 @@ impl RaftStore {
     pub(crate) async fn compare_with(&self, archive: &Testimony) -> anyhow::Result<Finding> {
         let opened = self.host.opened.get().ok_or_else(not_yet)?;
         let applied = opened.state.position().applied;
-        match witness::examine(&opened.log, applied, archive).await {
+        match backup_log::examine(&opened.log, applied, archive).await {
             Ok(finding) => Ok(finding),
             Err(Failure::Archive(Unread::Away(reason) | Unread::Lacks { reason, .. })) => anyhow::bail!(reason),
             Err(Failure::Local(error)) => Err(error.into()),

@@ -22,7 +22,7 @@ use super::{
     options::Options,
     port::accept,
     replica::{STALLED_MAX, handover},
-    start::{addresses, admission, bootstrap},
+    start::{addresses, bootstrap, disk_check},
     status::Status,
     storage::{identity::IdentityFile, state_machine::files},
     types::LogId,
@@ -224,7 +224,7 @@ impl RaftStore {
 
     /// Closes the fence until the next start, because the archive has another entry than this node at `index`, or a later one.
     pub fn set_diverged(&self, index: u64) {
-        self.host.conflict.store(Some(Arc::new(admission::diverged(index))));
+        self.host.conflict.store(Some(Arc::new(disk_check::diverged(index))));
     }
 
     /// Sets the results of drills that this node passes on to the others.

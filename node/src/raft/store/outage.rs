@@ -1,4 +1,4 @@
-//! Reads and calls that work without a leader, and before Raft has started. The module `outage` uses them.
+//! Reads and calls that work without a leader, and before Raft has started. The module `degraded` uses them.
 
 use super::RaftStore;
 use crate::{

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, soon, until};
 use crate::{
     metadata::{Command, MetadataStore as _},
-    raft::replica::witness::{Objection, Testimony, Witness},
+    raft::replica::backup_log::{Objection, Testimony, Witness},
 };
 use async_trait::async_trait;
 use flotilla_proto::wire::metadata as meta;

@@ -6,14 +6,14 @@ use super::{
 };
 use crate::{
     blobstore::{BlobStore, memory::Memory},
-    command::recover::{Choices, accept_loss},
+    cli::commands::recover::{Choices, accept_loss},
     lifecycle::Lifecycle,
     metadata::{Command, Error, MetadataStore as _},
     raft::{
         self, Options, RaftStore,
         offline::{self, Survivor},
     },
-    stores::marker::Kind,
+    storage::marker::Kind,
 };
 use flotilla_proto::wire::metadata as meta;
 use prometheus_client::registry::Registry;
@@ -46,7 +46,7 @@ async fn recover(cluster: &Cluster, node: usize, blobs: &Memory, instead_of: Opt
     let survivor = Survivor::open(&cluster.config(node)).await.unwrap();
     // These nodes do not answer calls.
     let choices = Choices { instead_of: instead_of.map(str::to_owned), force: true, ..Choices::default() };
-    let stores = crate::stores::roles::Stores::single(Arc::new(blobs.clone()));
+    let stores = crate::storage::roles::Stores::single(Arc::new(blobs.clone()));
     accept_loss(survivor, &stores, Kind::Durable, &choices).await.map_err(|error| error.to_string())
 }
 

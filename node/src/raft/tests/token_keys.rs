@@ -2,13 +2,16 @@
 
 use super::cluster::{Cluster, soon, until};
 use crate::{
-    auth::token::{
-        Resource,
-        own::{Issuer, Settings},
+    auth::{
+        token::{
+            Resource,
+            own::{Issuer, Settings},
+        },
+        workers::token_keys::TokenKeys,
     },
     lifecycle::Lifecycle,
     metadata::MetadataStore as _,
-    workers::{Supervisor, token_keys::TokenKeys},
+    workers::Supervisor,
 };
 use prometheus_client::registry::Registry;
 use std::{sync::Arc, time::Duration};

@@ -6,9 +6,9 @@ use super::{
 };
 use crate::{
     auth::{Grant, Pull},
-    keeping::runs_in,
     metadata::query::RepositoryId,
     registry::{Error, documents::platform_name},
+    retention::runs_in,
     trust::{InForce, findings, signatures::Signers},
 };
 use flotilla_client::{text::visible, words::short};

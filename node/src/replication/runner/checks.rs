@@ -7,8 +7,8 @@ use crate::{
     replication::{
         check::{Check, Checked, Memory},
         link::Pairings,
+        sites::pairing::begin_epoch,
     },
-    sites::pairing::begin_epoch,
 };
 use flotilla_client::transfer::Error;
 use flotilla_proto::wire::metadata::{self as wire, SiteRole, TaskState};

@@ -14,9 +14,9 @@ use super::{
 };
 use crate::{
     acme::{self, Challenges, Served},
-    admission::Admission,
     config::HttpTls,
     files::{self, tls::Settings},
+    limits::Admission,
 };
 use failures::Failures;
 use std::{io, sync::Arc, time::Duration};

@@ -1,0 +1,288 @@
+//! Passwords of the directory's users. podman and scripts send theirs with each request for a token, so a node remembers them as
+//! keyed hashes, in memory only.
+//!
+//! A cached password is verified again after a minute. During an outage, it is accepted only if the cluster knows of no
+//! change to the account. A repeated wrong password is forwarded to the directory only once a minute.
+
+use super::{
+    Person, TOO_MANY_GROUPS,
+    accounts::{Answer, Asked, Stored},
+    directory::Directory,
+    entry::USER_BYTES_MAX,
+    groups::Groups,
+    ldap::{Connection, Error},
+};
+use crate::{
+    auth::{
+        NotVerified,
+        delay::{Delays, MEMORY},
+        records::{Records, fingerprint, unavailable},
+    },
+    limits::{Class, Pass, Pool},
+};
+use futures_util::future::{BoxFuture, FutureExt as _, Shared};
+use parking_lot::Mutex;
+use quick_cache::sync::Cache;
+use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, timeout},
+};
+use tracing::{debug, warn};
+
+/// Maximum number of passwords that are being verified, each on its own connection.
+const ATTEMPTS_MAX: u64 = 64;
+/// Maximum number of requests that wait for them. It is far lower than the default of `limits.requests`.
+const ASKING_MAX: u64 = 256;
+/// Maximum number of right passwords, of wrong ones, and of users with wrong ones that are remembered.
+const REMEMBERED_MAX: usize = 20_000;
+/// Longest password in bytes.
+const PASSWORD_BYTES_MAX: usize = 1_024;
+
+/// Longest wait until the cluster has stored an answer. Pulls must go on without a leader.
+const STORE_WAIT: Duration = Duration::from_secs(2);
+/// Number of times that the directory is asked if other answers about the account keep arriving in between.
+const ROUNDS_MAX: usize = 3;
+
+const AWAY: NotVerified =
+    NotVerified::Source("the directory is not responding, so LDAP users cannot log in with a password");
+
+/// Age that the directory's answer about a password may have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// The directory is asked now. This is for the start of a login.
+    Now,
+    /// An earlier answer may do.
+    Recent,
+}
+
+type Key = [u8; 32];
+type Verified = Result<Arc<Person>, NotVerified>;
+type Attempt = Shared<BoxFuture<'static, Verified>>;
+
+/// Verifies passwords.
+pub(super) struct Passwords {
+    pub(super) directory: Directory,
+    /// Secret key of the hashes.
+    key: [u8; 32],
+    /// With the time at which the directory was asked.
+    right: Cache<Key, (Instant, Arc<Person>)>,
+    /// A client with an old password repeats it, and the directory would count each time.
+    wrong: Cache<Key, Instant>,
+    /// Number and last time of the guesses for each user, including those that are under way.
+    guesses: Cache<String, Arc<Mutex<(usize, Instant)>>>,
+    /// Attempts go on without their clients, so that every wrong password is counted.
+    attempts: Mutex<(HashMap<Key, Attempt>, JoinSet<Verified>)>,
+    /// The addresses of the clients share these two.
+    connections: Arc<Pool>,
+    asking: Arc<Pool>,
+    delays: Delays,
+}
+
+/// A password that is being verified.
+struct Typed {
+    key: Key,
+    user: String,
+    password: String,
+    client: Option<IpAddr>,
+    /// False if it was right before. Then the guesses of others do not hold it up.
+    is_guess: bool,
+    /// `None` on a node without a state.
+    records: Option<Arc<Records>>,
+}
+
+fn admit(records: Option<&Records>, person: Arc<Person>) -> Verified {
+    match records {
+        Some(records) => records.admit(person),
+        None => Ok(person),
+    }
+}
+
+impl Passwords {
+    pub(super) fn new(directory: Directory) -> Self {
+        Self {
+            directory,
+            key: rand::random(),
+            right: Cache::new(REMEMBERED_MAX),
+            wrong: Cache::new(REMEMBERED_MAX),
+            guesses: Cache::new(REMEMBERED_MAX),
+            attempts: Mutex::default(),
+            connections: Pool::new(ATTEMPTS_MAX),
+            asking: Pool::new(ASKING_MAX),
+            delays: Delays::default(),
+        }
+    }
+
+    pub(super) fn guessed_name(&self, user: &str) -> Option<String> {
+        Some(self.directory.name(&self.directory.lookup(user))).filter(|name| self.guesses.contains_key(name))
+    }
+
+    pub(super) async fn verify(
+        self: &Arc<Self>,
+        records: Option<Arc<Records>>,
+        user: &str,
+        password: &str,
+        client: Option<IpAddr>,
+        freshness: Freshness,
+    ) -> Verified {
+        if !(1..=USER_BYTES_MAX).contains(&user.len()) || !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
+            return Err(NotVerified::Wrong);
+        }
+        let user = self.directory.lookup(user);
+        let settings = &self.directory.settings;
+        let key = fingerprint(&self.key, &[&user, password]);
+        let right = self.right.get(&key).map(|(at, person)| (at.elapsed(), person));
+        let typed = Typed {
+            key,
+            user,
+            password: password.to_owned(),
+            client,
+            is_guess: right.is_none(),
+            records: records.clone(),
+        };
+        let right = right.filter(|(age, _)| freshness == Freshness::Recent && *age < settings.outage);
+        let is_wrong = self.wrong.get(&key).is_some_and(|at| at.elapsed() < settings.interval / 10);
+        // If the record refuses a remembered password, the directory may know better by now.
+        match right.clone().map(|(age, person)| (age, admit(records.as_deref(), person))) {
+            Some((age, Ok(person))) if age < settings.interval / 10 => return Ok(person),
+            // Half of the interval is left for the token that the client gets.
+            Some((age, Ok(person))) if age < settings.interval / 2 || self.directory.failure().is_some() => {
+                let _in_the_background = self.begin(typed);
+                return Ok(person);
+            }
+            None if is_wrong && freshness == Freshness::Recent => return Err(NotVerified::Wrong),
+            Some(_) | None => {}
+        }
+        match (self.wait(typed).await, right) {
+            (Err(NotVerified::Source(_)), Some((_, person))) => admit(records.as_deref(), person),
+            (verified, _) => verified,
+        }
+    }
+
+    async fn wait(self: &Arc<Self>, typed: Typed) -> Verified {
+        let _place = self.asking.try_take(&Pass::current_sender(), Class::Pull, 1).ok_or(NotVerified::Busy)?;
+        if typed.is_guess {
+            self.delays.wait(&typed.user, typed.client).await?;
+        }
+        self.begin(typed).ok_or(NotVerified::Busy)?.await
+    }
+
+    /// The attempt for this password, which all its requests share; `None` if there are too many.
+    fn begin(self: &Arc<Self>, typed: Typed) -> Option<Attempt> {
+        let (attempts, tasks) = &mut *self.attempts.lock();
+        while tasks.try_join_next().is_some() {}
+        if let Some(running) = attempts.get(&typed.key) {
+            return Some(running.clone());
+        }
+        let connection = self.connections.try_take(&Pass::current_sender(), Class::Pull, 1)?;
+        let (this, key) = (self.clone(), typed.key);
+        let attempt = async move {
+            let verified = this.attempt(&typed).await;
+            this.attempts.lock().0.remove(&key);
+            drop(connection);
+            verified
+        };
+        let attempt = attempt.boxed().shared();
+        tasks.spawn(attempt.clone());
+        attempts.insert(key, attempt.clone());
+        Some(attempt)
+    }
+
+    async fn attempt(&self, typed: &Typed) -> Verified {
+        let asked = Instant::now();
+        let error = match self.ask_and_store(typed).await? {
+            Ok(Some(person)) => {
+                let person = admit(typed.records.as_deref(), Arc::new(person))?;
+                self.delays.succeeded(&typed.user);
+                self.wrong.remove(&typed.key);
+                self.right.insert(typed.key, (asked, person.clone()));
+                return Ok(person);
+            }
+            // Like an unknown user, so that the limit does not show who exists.
+            Ok(None) => Error::Password("it was not asked".to_owned()),
+            Err(Error::Server(_)) => return Err(AWAY),
+            Err(Error::Entry(error)) => {
+                warn!("the groups of {} cannot be read: {error:#}", self.directory.name(&typed.user));
+                return Err(NotVerified::Source(
+                    "the directory is not responding to the lookup of the groups of this account",
+                ));
+            }
+            Err(error) => error,
+        };
+        if let Some((_, (_, person))) = self.right.remove(&typed.key)
+            && let Some(records) = &typed.records
+        {
+            // Other nodes may remember this password, too. If this fails, the next review tells them.
+            _ = timeout(STORE_WAIT, self.review(records, &person.key)).await;
+        }
+        if let Error::TooManyGroups = error {
+            warn!("{} cannot log in: {error}; set a narrower auth.ldap.groupbase", self.directory.name(&typed.user));
+            return Err(NotVerified::Ended(TOO_MANY_GROUPS));
+        }
+        // The reason for an absent user has the name, which may be a password in the wrong field.
+        if let Error::Password(_) = error {
+            debug!("{} is refused: {error}", self.directory.name(&typed.user));
+        }
+        self.wrong.insert(typed.key, asked);
+        self.delays.failed(&typed.user, typed.client);
+        Err(NotVerified::Wrong)
+    }
+
+    /// The answer of the directory. Fails if the cluster refuses the account that it has accepted.
+    async fn ask_and_store(&self, typed: &Typed) -> Result<Result<Option<Person>, Error>, NotVerified> {
+        let ask = |asked| self.directory.ask(move |connection| self.log_in(connection, typed, asked));
+        let Some(records) = &typed.records else { return Ok(ask(Asked::default()).await) };
+        for _ in 0..ROUNDS_MAX {
+            let answer = ask(records.metadata.view().and_then(|view| Asked::of(&view)).map_err(unavailable)?).await;
+            let Ok(Some(person)) = &answer else { return Ok(answer) };
+            match timeout(STORE_WAIT, records.store_person(person)).await {
+                Ok(Ok(Stored::Overtaken)) => {}
+                Ok(Ok(Stored::Refused(reason))) => return Err(reason),
+                Ok(Ok(Stored::Yes) | Err(_)) | Err(_) => return Ok(answer),
+            }
+        }
+        Err(NotVerified::Busy)
+    }
+
+    /// Looks up an account, and stores the answer. Returns the person if the directory accepts them.
+    pub(super) async fn review(&self, records: &Records, key: &str) -> anyhow::Result<Option<Box<Person>>> {
+        for _ in 0..ROUNDS_MAX {
+            let (asked, Some(account)) = records.read_account(key)? else { return Ok(None) };
+            let answer = self.directory.review(&account, asked).await?;
+            if records.store_answers(asked, &[(&account, answer.clone())]).await? > 0 {
+                return Ok(if let Answer::Accepted(person) = answer { Some(person) } else { None });
+            }
+        }
+        anyhow::bail!("the account keeps changing")
+    }
+
+    /// `None` if the user has no attempts left.
+    async fn log_in(&self, connection: Connection, typed: &Typed, asked: Asked) -> Result<Option<Person>, Error> {
+        let user = connection.find(&typed.user).await?;
+        let name = self.directory.name(&user.name);
+        if typed.is_guess && !self.count_guess(&name) {
+            return Ok(None);
+        }
+        connection.bind(&user, &typed.password).await?;
+        self.guesses.remove(&name);
+        self.directory.person(&mut Groups::new(&connection), &user, asked).await.map(Some)
+    }
+
+    /// Counts a guess before it is made. False if `auth.ldap.attempts` allows no more.
+    fn count_guess(&self, name: &str) -> bool {
+        let new = || Ok::<_, std::convert::Infallible>(Arc::new(Mutex::new((0, Instant::now()))));
+        let Ok(guesses) = self.guesses.get_or_insert_with(name, new);
+        let (count, last) = &mut *guesses.lock();
+        let (before, most) = (if last.elapsed() < MEMORY { *count } else { 0 }, self.directory.settings.attempts);
+        if Some(before) == most {
+            return false;
+        }
+        (*count, *last) = (before + 1, Instant::now());
+        if Some(*count) == most {
+            warn!(
+                "{name} has the last of auth.ldap.attempts: if it fails, this node refuses new passwords for 15 minutes"
+            );
+        }
+        true
+    }
+}

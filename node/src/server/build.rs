@@ -1,0 +1,153 @@
+//! Builds the subsystems of a member, each from those before it. Only Raft starts here; the others wait for `Node::serve`.
+
+use super::{Node, is_new_store, open::Opened, remotes::Opener};
+use crate::{
+    admin::storage::StorageSurvey,
+    auth::Access,
+    blobcache::{self, BlobCache},
+    config::{Config, Limits, Reloadable},
+    degraded::Outage,
+    fencing::{Ownership, establish},
+    health::Health,
+    http,
+    lifecycle::{Lifecycle, Readiness},
+    limits::{self, Admission},
+    proxy::CurrentNames,
+    raft::{
+        self, RaftStore,
+        offline::{Aside, Origin},
+    },
+    registry::{Registry, Settings},
+    second_store::SecondaryStore,
+    workers::Supervisor,
+};
+use anyhow::Context as _;
+use parking_lot::RwLock;
+use prometheus_client::registry::Registry as MetricsRegistry;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tracing::warn;
+
+impl Node {
+    pub(super) async fn build(
+        config: Config,
+        file: Option<Reloadable>,
+        lifecycle: Lifecycle,
+        opened: &Opened,
+        access: Access,
+        metrics: &mut MetricsRegistry,
+    ) -> anyhow::Result<Self> {
+        let ownership = build_ownership(&config, opened)?;
+        let raft = build_raft(&config, &lifecycle, opened, &ownership, metrics).await?;
+        let outage = Outage::new(&config, raft.clone(), opened.blob_metrics.clone(), opened.monitors.clone());
+
+        let blob_cache = build_blob_cache(&config, &lifecycle, metrics)?;
+        let upstreams = Arc::<CurrentNames>::default();
+        let settings = Settings { hot: blob_cache, ..Settings::of(&config, Some(upstreams.clone())) };
+        let registry = Registry::new(outage.content(), opened.stores.serving(), lifecycle.clone(), settings);
+
+        let supervisor = build_supervisor(&lifecycle, &raft, metrics);
+        let opener = Opener {
+            raft: raft.clone(),
+            registry: registry.clone(),
+            lifecycle: lifecycle.clone(),
+            supervisor: supervisor.group(),
+        };
+        let remotes = opener.open(config.clone(), None)?;
+
+        let admission = build_admission(&config, &raft, metrics);
+        let secondary = SecondaryStore::new(&config, raft.clone(), opened.monitors.clone(), outage.clone(), metrics);
+
+        let access =
+            access.with_state(outage.metadata(), config.local_users.enabled.then(super::access::parallel_checks));
+
+        Ok(Self {
+            secondary,
+            storage_survey: StorageSurvey::new(registry.clone(), opened.blobs.clone(), lifecycle.clone()),
+            stores: opened.stores.clone(),
+            admission,
+            health: Health::new(metrics),
+            http_metrics: http::Metrics::new(metrics),
+            supervisor,
+            access: Arc::new(access),
+            blobs: opened.blobs.clone(),
+            audit: opened.audit.clone(),
+            access_log: opened.access_log.clone(),
+            config,
+            lifecycle,
+            readiness: watch::Sender::new(Readiness::Starting("waiting for the cluster".into())),
+            raft,
+            ownership,
+            outage,
+            store_refusal: Arc::default(),
+            registry,
+            file,
+            upstreams,
+            opener: Arc::new(opener),
+            remotes: Arc::new(RwLock::new(Arc::new(remotes))),
+        })
+    }
+}
+
+/// If the previous process has asked for it, this first moves the node's metadata aside, so that Raft starts without it.
+fn build_ownership(config: &Config, opened: &Opened) -> anyhow::Result<Ownership> {
+    let aside = Aside::carry_out(&config.data_dir)?;
+    if let Some((_, folder)) = &aside {
+        warn!("moved the metadata of this node to {}", folder.display());
+    }
+
+    Ok(Ownership::new(config, opened.monitors.clone(), aside.map(|(cause, _)| cause)))
+}
+
+async fn build_raft(
+    config: &Config,
+    lifecycle: &Lifecycle,
+    opened: &Opened,
+    ownership: &Ownership,
+    metrics: &mut MetricsRegistry,
+) -> anyhow::Result<Arc<RaftStore>> {
+    let store_owner = match config.cluster {
+        Some(_) => establish::named_cluster(&*opened.blobs).await,
+        None => None,
+    };
+
+    // Without an origin, a node with an empty data directory creates an empty registry.
+    let restores_from_backup = config.backup.is_some() && !is_new_store(config);
+    let origin = restores_from_backup.then(|| -> Arc<dyn Origin> { Arc::new(ownership.clone()) });
+
+    let sources = raft::Sources { origin, witness: Some(Arc::new(ownership.clone())), store_owner };
+    RaftStore::start(config, lifecycle, metrics, raft::Options::of(config), sources).await.context("cluster")
+}
+
+/// `None` if all stores are directories, which need no cache. The metrics exist in either case.
+fn build_blob_cache(
+    config: &Config,
+    lifecycle: &Lifecycle,
+    metrics: &mut MetricsRegistry,
+) -> anyhow::Result<Option<Arc<BlobCache>>> {
+    let cache_metrics = blobcache::Metrics::register(metrics);
+
+    let is_second_store_a_bucket = config.second_store.as_ref().is_some_and(|store| store.driver.is_bucket());
+    if !config.storage.driver.is_bucket() && !is_second_store_a_bucket {
+        return Ok(None);
+    }
+
+    let cache = BlobCache::open(config.blob_cache, &config.data_dir, cache_metrics, lifecycle).context("blobcache")?;
+    Ok(Some(cache))
+}
+
+fn build_supervisor(lifecycle: &Lifecycle, raft: &Arc<RaftStore>, metrics: &mut MetricsRegistry) -> Supervisor {
+    let problems = raft.problems().clone();
+    let raft = raft.clone();
+    let is_leader = Arc::new(move || raft.is_leader());
+    Supervisor::new(lifecycle.clone(), is_leader, metrics).reporting_to(problems)
+}
+
+fn build_admission(config: &Config, raft: &RaftStore, metrics: &mut MetricsRegistry) -> Arc<Admission> {
+    let Limits { memory, spill, requests, .. } = config.limits;
+    let admission = Admission::new(memory.map(|memory| memory.0), spill.0, requests);
+
+    raft.serve_load(admission.clone());
+    metrics.register_collector(Box::new(limits::Metrics(admission.clone())));
+    admission
+}

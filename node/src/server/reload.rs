@@ -1,0 +1,85 @@
+//! Watches the configuration file and the password files, and replaces the parts (`remotes`) whose settings have changed.
+
+use super::{
+    Node,
+    remotes::{Remotes, password_files},
+};
+use crate::{
+    admin::Operators,
+    config::{Config, Reloadable, Reloaded},
+    files::{self, Contents, Refusal},
+    metadata::MetadataStore as _,
+    problems::kinds,
+    proxy,
+};
+use flotilla_client::text::FILE_BYTES_MAX;
+use parking_lot::Mutex;
+use std::{convert::Infallible, sync::Arc};
+use tokio::{task::spawn_blocking, time::sleep};
+use tracing::warn;
+
+impl Node {
+    /// Returns only if the state cannot be read.
+    pub(super) async fn keep_reloading(&self, operators: &Operators) -> anyhow::Result<Infallible> {
+        let refusal = Refusal::default();
+        let reported = refusal.clone();
+        self.raft.problems().register(kinds::FILES, move || reported.problem());
+        let misspelt = Arc::new(Mutex::new(self.file.as_ref().map(Reloadable::misspelt).unwrap_or_default()));
+        let reported = misspelt.clone();
+        self.raft.problems().register(kinds::MISSPELT, move || reported.lock().clone());
+        let mut passwords = password_files(&self.config);
+        let (mut last_seen, mut handled) = (None, None);
+        loop {
+            sleep(files::INTERVAL).await;
+            let paths: Vec<_> = self.file.iter().map(|file| &file.path).chain(&passwords).cloned().collect();
+            let contents = spawn_blocking(move || Contents::read(&paths, FILE_BYTES_MAX)).await?;
+            let seen = Some(contents.fingerprint());
+            // Half of a file can be a valid configuration, so the content must be the same at two checks.
+            if std::mem::replace(&mut last_seen, seen) != seen || std::mem::replace(&mut handled, seen) == seen {
+                continue;
+            }
+            let present = self.remotes().config.clone();
+            let (wanted, mistake) = match self.file.as_ref().map(|file| read(file, &contents, &present)) {
+                Some(Ok(reloaded)) => {
+                    *misspelt.lock() = reloaded.misspelt;
+                    (reloaded.config, None)
+                }
+                Some(Err(mistake)) => (present.clone(), Some(mistake)),
+                None => (present.clone(), None),
+            };
+            passwords = [password_files(&present), password_files(&wanted)].concat();
+            // A mistake in the configuration does not hold up a new password.
+            let (next, mistake) = match self.open_remotes(wanted).await {
+                Ok(next) => (Some(next), mistake),
+                Err(error) => (self.open_remotes(present).await.ok(), mistake.or(Some(error))),
+            };
+            if let Some(next) = next {
+                self.replace_remotes(Arc::new(next), operators).await?;
+            }
+            if let Some(mistake) = &mistake {
+                warn!("failed to reload a changed file; keeping its previous content: {mistake:#}");
+            }
+            refusal.set(mistake.map(|mistake| format!("{mistake:#}")));
+        }
+    }
+
+    async fn open_remotes(&self, config: Config) -> anyhow::Result<Remotes> {
+        let (opener, earlier) = (self.opener.clone(), self.remotes());
+        let open = move || {
+            proxy::check_reload(earlier.config.proxy.as_ref(), config.proxy.as_ref(), &opener.raft.view()?)?;
+            opener.open(config, Some(&earlier))
+        };
+        spawn_blocking(open).await?
+    }
+}
+
+fn read(file: &Reloadable, contents: &Contents, present: &Config) -> anyhow::Result<Reloaded> {
+    let reloaded = contents.parse_text(&file.path, |text| file.reload(text, present).map_err(anyhow::Error::msg))?;
+    if !reloaded.waiting.is_empty() {
+        warn!("these changed keys take effect at the next start: {}", reloaded.waiting.join(", "));
+    }
+    for warning in &reloaded.warnings {
+        warn!("{warning}");
+    }
+    Ok(reloaded)
+}

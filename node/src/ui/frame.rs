@@ -47,9 +47,9 @@ pub(crate) struct Frame {
     pub obstacle: Option<&'static str>,
     /// Age of the content, if the cluster has no leader.
     pub stale: Option<Duration>,
-    /// Who helps with the namespace of this page.
+    /// The contact for the namespace of this page.
     pub namespace_contact: Option<String>,
-    /// Who helps with the registry.
+    /// The contact for the whole registry.
     pub registry_contact: Option<String>,
     /// Number of the cluster's problems; `None` unless the reader is an admin or an auditor.
     pub problems: Option<usize>,

@@ -2548,7 +2548,7 @@ pub struct Session {
     #[prost(uint64, tag = "10")]
     pub commits: u64,
 }
-/// An object, with a checksum of four bytes for each MiB in at most one of the two fields (`node/src/checksums`).
+/// An object, with a checksum of four bytes for each MiB in at most one of the two fields (`node/blobstore/src/checksums`).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Segment {
     #[prost(string, tag = "1")]

@@ -4,21 +4,18 @@
 use super::set::{Image, MEDIA_TYPE, Set, digest};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use flotilla_node::{
-    blobstore::{self, BlobStore, Key},
-    config,
-    lifecycle::Lifecycle,
-    metadata::{
-        Command, Outcome,
-        state::{TablesMut, apply},
-    },
-    raft::offline,
+use flotilla_base::{config, lifecycle::Lifecycle};
+use flotilla_blobstore::{self as blobstore, BlobStore, Key};
+use flotilla_metadata::{
+    Command, Outcome,
+    state::{TablesMut, apply},
 };
 use flotilla_proto::{
     metadata::{HOUR_MS, TICK_MAX_MS, WORK_MAX, operation},
     oci::{Algorithm, Digest},
     wire::metadata as wire,
 };
+use flotilla_raft::offline;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prometheus_client::registry::Registry;
 use sha2::{Digest as _, Sha256};
@@ -285,10 +282,8 @@ fn stored(raw: [u8; 32]) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use flotilla_node::{
-        metadata::{MetadataStore, state::invariants},
-        raft::{Options, RaftStore},
-    };
+    use flotilla_metadata::{MetadataStore, state::invariants};
+    use flotilla_raft::{Options, RaftStore};
     use tokio::time::Instant;
 
     #[tokio::test]

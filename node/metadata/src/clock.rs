@@ -1,4 +1,5 @@
-//! The wall clock. The server exports this module as `flotilla_node::clock`.
+//! The only access to the wall clock. Deadlines use `tokio::time::Instant`. The state machine decides by replicated monotonic
+//! time, never by the wall clock.
 
 pub use flotilla_proto::time::rfc3339;
 

@@ -1,14 +1,13 @@
 //! Metadata of the registry: repositories, manifests, tags, blobs, upload sessions and objects.
 //!
-//! This crate contains the data model and its rules. It does not depend on Raft, HTTP or S3. The server exports it as
-//! `flotilla_node::metadata`. It is a crate of its own so that its model checks can be compiled with optimisation.
+//! This crate contains the data model and its rules. It does not depend on Raft, HTTP or S3.
 //!
 //! - [`state`]: the pure state machine (`apply`)
 //! - [`query`]: typed reads over a [`View`]
 //! - [`inspect`]: reads for operators only
 //! - [`local`]: an in-memory store for tests
 //!
-//! The server's module `raft` contains the production implementation of [`MetadataStore`]. Read `state/apply.rs` next.
+//! The crate `flotilla_raft` contains the production implementation of [`MetadataStore`]. Read `state/apply.rs` next.
 
 pub mod backup;
 mod by_namespace;

@@ -82,6 +82,19 @@ impl LocalStore {
         damage(Arc::make_mut(&mut self.lock().tables));
     }
 
+    /// Makes all stored objects look like those of the first release, which had no checksums.
+    #[cfg(feature = "test-util")]
+    pub fn remove_checksums(&self) {
+        use prost::Message as _;
+
+        self.corrupt(|tables| {
+            for (_, record) in tables.iter_mut().filter(|(key, _)| key[0] == crate::state::keys::Table::Segment as u8) {
+                let segment = wire::Segment::decode(record.as_slice()).expect("a segment");
+                *record = wire::Segment { crcs: Default::default(), ..segment }.encode_to_vec();
+            }
+        });
+    }
+
     /// Snapshot of the current state.
     pub fn snapshot(&self) -> Arc<MemoryTables> {
         self.lock().tables.clone()

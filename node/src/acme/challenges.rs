@@ -1,7 +1,7 @@
 //! Answers to challenges of type TLS-ALPN-01 (RFC 8737). The authority may reach any node.
 
-use crate::metadata::MetadataStore;
 use anyhow::Context as _;
+use flotilla_metadata::MetadataStore;
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 use rustls::{
     ServerConfig,

@@ -14,7 +14,7 @@ pub(crate) use order::Orders;
 pub(crate) use order::retry_now;
 pub(crate) use served::{Follower, Served};
 
-use crate::files::certificate::Certificate;
+use flotilla_base::files::certificate::Certificate;
 use flotilla_proto::wire::metadata as wire;
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use std::{ops::Range, time::Duration};

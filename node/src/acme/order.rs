@@ -7,14 +7,13 @@ use super::{
     transport::{self, RetryAfter},
     validity,
 };
-use crate::{
-    clock,
-    config::LetsEncrypt,
-    metadata::MetadataStore,
-    workers::{Report, Worker},
-};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use async_trait::async_trait;
+use flotilla_base::{
+    config::LetsEncrypt,
+    workers::{Report, Worker},
+};
+use flotilla_metadata::{MetadataStore, clock};
 use flotilla_proto::{admin::Refused, wire::metadata as wire};
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, NewAccount, NewOrder, Order, OrderStatus,

@@ -2,7 +2,8 @@
 //! attempt, and restarts cause none. Times are Unix milliseconds, as certificates expire by the wall clock.
 
 use super::validity;
-use crate::{clock::millis, config::LetsEncrypt};
+use flotilla_base::config::LetsEncrypt;
+use flotilla_metadata::clock::millis;
 use flotilla_proto::{metadata::HOUR_MS, wire::metadata as wire};
 use std::{ops::Range, time::Duration};
 

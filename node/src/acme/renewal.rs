@@ -1,8 +1,8 @@
 //! Asks the authority when it wants the certificate to be renewed (RFC 9773). That is how it announces a revocation.
 
 use super::transport;
-use crate::files::certificate::Certificate;
 use anyhow::Context as _;
+use flotilla_base::files::certificate::Certificate;
 use flotilla_proto::{time, wire::metadata as wire};
 use instant_acme::CertificateIdentifier;
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};

@@ -1,14 +1,13 @@
 //! The certificate that this node presents. It follows the one in the state.
 
 use super::{plan, validity};
-use crate::{
-    clock,
+use async_trait::async_trait;
+use flotilla_base::{
     config::LetsEncrypt,
     files::tls::Metrics,
-    metadata::{self, MetadataStore},
     workers::{Report, Scope, Worker},
 };
-use async_trait::async_trait;
+use flotilla_metadata::{self as metadata, MetadataStore, clock};
 use flotilla_proto::wire::metadata as wire;
 use parking_lot::Mutex;
 use rustls::{

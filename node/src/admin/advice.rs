@@ -4,12 +4,10 @@
 //! `flotillactl status` shows all members on any node, also without a leader. It lists the problems that each node
 //! reports in its answer (`problems`), and those that this module finds by comparing the answers.
 
-use crate::{
-    clock,
-    problems::{Finding, kinds},
-    raft::{CLOCK_TOLERANCE_MS, RaftStore, SLOW},
-};
+use flotilla_base::problems::{Finding, kinds};
+use flotilla_metadata::clock;
 use flotilla_proto::admin::{Member, Problem, Status};
+use flotilla_raft::{CLOCK_TOLERANCE_MS, RaftStore, SLOW};
 use std::{cmp::Reverse, collections::BTreeSet, ops::Range, time::Duration};
 
 /// Seconds until the expiry of a certificate below which it is a problem.

@@ -1,7 +1,9 @@
 //! Lines of the audit log for requests of operators.
 
 use super::{Asker, Sender};
-use crate::{audit::cut, auth::robots, clock};
+use crate::auth::robots;
+use flotilla_base::audit::cut;
+use flotilla_metadata::clock;
 use flotilla_proto::{
     admin::{
         access::{ApplyPolicy, CreateRobot, DeleteRobot, EndLogins, ImportRobot, RotateRobot},

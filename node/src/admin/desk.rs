@@ -3,12 +3,12 @@ use super::names::{self, repository_name};
 use super::retention::with_rules;
 use crate::{
     auth::{Delete, Grant, Kind, Listing, Pull},
-    blobstore::Key,
-    metadata::{self, MetadataStore, RequestInfo, Terms, View},
     registry::{self, Registry, Selected},
-    workers::pace::backlog_cleared,
 };
 use anyhow::{Context, bail};
+use flotilla_base::workers::pace::backlog_cleared;
+use flotilla_blobstore::Key;
+use flotilla_metadata::{self as metadata, MetadataStore, RequestInfo, Terms, View};
 use flotilla_proto::{
     admin::{Collect, Collected, Collection, Delays, Deleted, Refused, Undeleted, Why},
     browse::Stamp,

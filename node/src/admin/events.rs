@@ -1,10 +1,8 @@
 //! The feed: stored events for `flotillactl events`. A cursor means the same on every node.
 
-use crate::{
-    auth, clock,
-    metadata::{MetadataStore, View},
-};
+use crate::auth;
 use anyhow::{Context, bail};
+use flotilla_metadata::{MetadataStore, View, clock};
 use flotilla_proto::{
     admin::{Actor, Event, Events, Gap, Refused, ask::GetEvents},
     oci::{Digest, RepositoryName},
@@ -166,8 +164,8 @@ fn shown(number: u64, event: wire::Event) -> Event {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Command, Outcome, local::LocalStore};
     use bytes::Bytes;
+    use flotilla_metadata::{Command, Outcome, local::LocalStore};
     use flotilla_proto::oci::Algorithm;
 
     /// A store with an event for each of `tags` tags.

@@ -1,10 +1,8 @@
 //! Metrics of garbage collection, retention and quotas from the replicated state. They are read at each scrape, with a bounded
 //! number of entries per queue.
 
-use crate::{
-    metadata::{Error, MetadataStore},
-    retention,
-};
+use crate::retention;
+use flotilla_metadata::{Error, MetadataStore};
 use flotilla_proto::{admin::Queue, wire::metadata::GcMode};
 use prometheus_client::{
     collector::Collector,

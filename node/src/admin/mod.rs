@@ -52,23 +52,13 @@ pub(crate) use trust::ScannerMetrics;
 pub(crate) use users::{ExplainObstacle, User};
 
 use crate::{
-    acme,
-    audit::Audit,
-    auth::Access,
-    backup,
-    fencing::Ownership,
-    gc::verify::Verifier,
-    lifecycle::Lifecycle,
-    limits::Pool,
-    metadata::{self, MetadataStore, RequestInfo},
-    proxy::Proxy,
-    raft::{self, RaftStore},
-    registry::broken,
-    second_store::SecondaryStore,
-    stateless::FleetReports,
-    webhooks::namespace as webhooks,
+    acme, auth::Access, backup, fencing::Ownership, gc::verify::Verifier, proxy::Proxy, registry::broken,
+    second_store::SecondaryStore, stateless::FleetReports, webhooks::namespace as webhooks,
 };
+use flotilla_base::{audit::Audit, lifecycle::Lifecycle, limits::Pool};
+use flotilla_metadata::{self as metadata, MetadataStore, RequestInfo};
 use flotilla_proto::admin::Refused;
+use flotilla_raft::{self as raft, RaftStore};
 
 use access::refused;
 use anyhow::Context as _;

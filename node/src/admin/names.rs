@@ -1,7 +1,7 @@
 //! Repositories and images that operators name, and refusals that say what to try.
 
-use crate::metadata::{View, query::RepositoryId};
 use anyhow::{Result, bail};
+use flotilla_metadata::{View, query::RepositoryId};
 use flotilla_proto::{
     admin::Refused,
     oci::{Digest, DigestPrefix, ImageName, RepositoryName, Selector},

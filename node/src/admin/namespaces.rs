@@ -3,10 +3,10 @@
 use super::{Desk, Operators, access::refused, names::repository_name};
 use crate::{
     auth::{Author, Right, Scope, plan::DocumentPlan, suspension},
-    metadata::{View, query::Order},
     webhooks::namespace as webhooks,
 };
 use anyhow::{Context as _, Result, bail, ensure};
+use flotilla_metadata::{View, query::Order};
 use flotilla_proto::{
     admin::{
         Refused,

@@ -1,14 +1,12 @@
 //! Requests that change the members of the cluster. The leader makes the changes, whichever node is asked.
 
 use super::LEADER_WAIT;
-use crate::{
-    config::address,
-    metadata::MetadataStore,
-    raft::{ChangeError, Node, NodeChange, RaftStore},
-};
 use anyhow::{Context, anyhow, bail};
+use flotilla_base::config::address;
+use flotilla_metadata::MetadataStore;
 use flotilla_proto::admin::Refused;
 use flotilla_proto::{admin::Seats, wire::metadata as wire};
+use flotilla_raft::{ChangeError, Node, NodeChange, RaftStore};
 use tokio::time::Instant;
 use tracing::info;
 

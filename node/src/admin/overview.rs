@@ -1,8 +1,9 @@
 //! The overview of the registry for admins and auditors, and that of their namespaces for owners.
 
 use super::{Desk, Operators, images::Catalog, usage};
-use crate::{auth::Right, backup, metadata::View, registry::Registry};
+use crate::{auth::Right, backup, registry::Registry};
 use anyhow::{Context as _, Result};
+use flotilla_metadata::View;
 use flotilla_proto::{
     admin::{
         Problem,

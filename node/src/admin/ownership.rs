@@ -10,13 +10,13 @@ use crate::{
         Obstacle, OwnershipChange,
         plan::{Change, OwnershipEffects},
     },
-    config,
-    metadata::{View, query::Order},
     registry::{self, Registry},
     warning::Warning,
 };
 use anyhow::{Context as _, Result, bail, ensure};
+use flotilla_base::config;
 use flotilla_client::words::{count, size};
+use flotilla_metadata::{View, query::Order};
 use flotilla_proto::{
     admin::{
         Refused,

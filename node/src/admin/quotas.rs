@@ -1,8 +1,8 @@
 //! Keeps an undo or an undelete within the quotas. Operators may exceed a quota, so their requests come with no needs.
 
 use super::Desk;
-use crate::metadata::{Command, Outcome, state::paths};
 use anyhow::{Result, bail};
+use flotilla_metadata::{Command, Outcome, state::paths};
 use flotilla_proto::{
     admin::Refused,
     metadata::changes::{Change, Guarded, Row},

@@ -1,11 +1,9 @@
 //! Collection mode `verify`: nothing that clients could read is deleted. The log shows what would be deleted.
 
 use super::Desk;
-use crate::{
-    registry::Registry,
-    workers::{Report, Worker},
-};
+use crate::registry::Registry;
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker};
 use flotilla_proto::{admin::Collected, wire::metadata::GcMode};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;

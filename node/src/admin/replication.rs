@@ -1,10 +1,8 @@
 //! Requests about replication.
 
 use super::{Desk, desk::refusal};
-use crate::{
-    metadata::Terms,
-    replication::{self, sites::Sites},
-};
+use crate::replication::{self, sites::Sites};
+use flotilla_metadata::Terms;
 use flotilla_proto::admin::replication::{Item, Replication, Rule, Site, SteerReplication, SteerSite, TakeoverPlan};
 
 impl Desk {

@@ -5,8 +5,9 @@ use super::{
     desk::refusal,
     names::{self, repository_name},
 };
-use crate::{auth::Delete, clock, replication::Promotion};
+use crate::{auth::Delete, replication::Promotion};
 use anyhow::{Result, bail, ensure};
+use flotilla_metadata::clock;
 use flotilla_proto::{
     admin::{
         Refused,

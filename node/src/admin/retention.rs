@@ -3,13 +3,12 @@
 use super::{Desk, desk::refusal, names};
 use crate::{
     auth::Right,
-    clock,
-    metadata::{View, state::paths},
     registry::Registry,
     retention::{patterns, runs_in},
 };
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
+use flotilla_metadata::{View, clock, state::paths};
 use flotilla_proto::{
     admin::{
         Refused, Why,

@@ -1,6 +1,6 @@
 //! Finds the nodes whose settings differ from those of the others.
 
-use crate::{config, problems::kinds};
+use flotilla_base::{config, problems::kinds};
 use flotilla_proto::admin::Problem;
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,8 +1,8 @@
 //! Unix socket for operators in the data directory (mode 0600). It serves `POST /` with a JSON request over HTTP/1.
 
 use super::Asker;
-use crate::lifecycle::Lifecycle;
 use bytes::Bytes;
+use flotilla_base::lifecycle::Lifecycle;
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};

@@ -4,17 +4,16 @@ use super::{
 };
 use crate::{
     adopt,
-    lifecycle::Readiness,
-    metadata::MetadataStore as _,
-    problems::kinds,
-    raft::{self, RaftStore},
     replication::sites::is_paused_for_lost_home,
     retention::{self, running::silent_sources},
 };
+use flotilla_base::{lifecycle::Readiness, problems::kinds};
+use flotilla_metadata::MetadataStore as _;
 use flotilla_proto::{
     admin::{LastDrill, Member, Problem, Severity, StateHash, Status},
     wire::{cluster::CompareResponse, metadata::GcMode},
 };
+use flotilla_raft::{self as raft, RaftStore};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 

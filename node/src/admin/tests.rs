@@ -3,12 +3,12 @@
 use super::*;
 use crate::{
     auth::{Caller, Grant, Policy, Push},
-    blobstore::{BlobStore, Key, memory::Memory},
-    lifecycle::Lifecycle,
-    metadata::{Command, MetadataStore, local::LocalStore, state::hand_over},
     registry::{Chunk, Registry, Settings},
 };
 use bytes::Bytes;
+use flotilla_base::lifecycle::Lifecycle;
+use flotilla_blobstore::{BlobStore, Key, memory::Memory};
+use flotilla_metadata::{Command, MetadataStore, local::LocalStore, state::hand_over};
 use flotilla_proto::admin::{Collect, Collected, ManifestHolders, Verification, Verify};
 use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Algorithm, Digest};
@@ -71,7 +71,7 @@ impl World {
             ..Default::default()
         };
         let outcome = self.metadata.apply(Command::PutManifest(put)).unwrap();
-        assert!(matches!(outcome, crate::metadata::Outcome::ManifestPut(_)), "{outcome:?}");
+        assert!(matches!(outcome, flotilla_metadata::Outcome::ManifestPut(_)), "{outcome:?}");
         digest(body)
     }
 

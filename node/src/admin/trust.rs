@@ -3,11 +3,11 @@
 use super::Desk;
 use crate::{
     auth::plan::DocumentPlan,
-    metadata::{View, query::Order},
     registry::Registry,
     trust::{self, InForce},
     warning::Warning,
 };
+use flotilla_metadata::{View, query::Order};
 use flotilla_proto::{metadata::HOUR_MS, oci::Digest, wire::metadata as wire};
 use prometheus_client::{
     collector::Collector,

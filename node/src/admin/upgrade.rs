@@ -1,17 +1,15 @@
 //! Upgrade of the cluster to a new feature level. Older versions cannot start after it, so operators decide when it happens.
 
 use super::nodes;
-use crate::{
-    metadata::MetadataStore,
-    raft::{Node, RaftStore},
-};
 use anyhow::bail;
+use flotilla_metadata::MetadataStore;
 use flotilla_proto::admin::Refused;
 use flotilla_proto::{
     admin::Upgrade,
     metadata::{IMPROVEMENTS, MINIMUM_LEVEL},
     wire::{cluster::CompareResponse, metadata as wire},
 };
+use flotilla_raft::{Node, RaftStore};
 use std::{collections::BTreeMap, time::Duration};
 use tracing::info;
 

@@ -1,14 +1,12 @@
 //! The sizes of namespaces, now and on the last days. Nothing here reads their repositories.
 
 use super::{Desk, Operators};
-use crate::{
-    metadata::{
-        View,
-        state::usage_days::{DAY_MS, REGISTRY},
-    },
-    registry::Registry,
-};
+use crate::registry::Registry;
 use anyhow::Result;
+use flotilla_metadata::{
+    View,
+    state::usage_days::{DAY_MS, REGISTRY},
+};
 use flotilla_proto::{
     admin::overview::{Day, DescribeNamespaces, GROWTH_DAYS, NamespaceRow, NamespaceTable, NamespaceUsage},
     browse::Time,

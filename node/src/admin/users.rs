@@ -4,10 +4,10 @@
 use super::{Operators, Place, Reply, RobotAuthority, Sender, is_refusal};
 use crate::{
     auth::{Caller, Delete, Obstacle, Policy, Pull, Push, Role},
-    limits::Class,
-    metadata::{self, MetadataStore as _, RequestInfo},
     registry::Error,
 };
+use flotilla_base::limits::Class;
+use flotilla_metadata::{self as metadata, MetadataStore as _, RequestInfo};
 use flotilla_proto::{
     admin::{
         ask::Ask,
@@ -90,7 +90,10 @@ impl User {
                 _ => false,
             };
             if !is_met {
-                return Err(Error::Forbidden(format!("this needs {}", need.describe(crate::audit::cut(&subject)))));
+                return Err(Error::Forbidden(format!(
+                    "this needs {}",
+                    need.describe(flotilla_base::audit::cut(&subject))
+                )));
             }
         }
         Ok(())

@@ -7,8 +7,9 @@ use super::{
     examine::{self, Failure},
     layout::{self, Entry, REPOSITORIES},
 };
-use crate::{metadata::View, registry::Registry};
+use crate::registry::Registry;
 use anyhow::{Context as _, Result, ensure};
+use flotilla_metadata::View;
 use flotilla_proto::{
     admin::{Refused, adoption::Side},
     oci::{Digest, RepositoryName, Tag},

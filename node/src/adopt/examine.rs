@@ -1,8 +1,8 @@
 //! Reads links and manifests of the old tree. Of a blob it asks only the length, unless that contradicts the manifest.
 
 use super::layout::{self, REPOSITORIES};
-use crate::blobstore::{self, BlobStore, Key};
 use bytes::{Bytes, BytesMut};
+use flotilla_blobstore::{self as blobstore, BlobStore, Key};
 use flotilla_proto::oci::{self, Algorithm, Digest, Hasher, MANIFEST_BYTES_MAX, ManifestError, RepositoryName};
 use futures_util::TryStreamExt as _;
 

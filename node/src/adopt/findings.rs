@@ -3,7 +3,7 @@
 //! The record has no fields for the kind of a finding or for the hash of all. So the kind is a prefix of the text, and the
 //! [`Summary`] is a last finding.
 
-use crate::frozen_text::{ADOPTION_CHANGED_HERE, ADOPTION_CONFLICT};
+use flotilla_base::frozen_text::{ADOPTION_CHANGED_HERE, ADOPTION_CONFLICT};
 use flotilla_proto::{
     admin::adoption::{Finding, Kind, Report},
     oci::{Algorithm, Digest, Hasher, Tag},

@@ -8,18 +8,16 @@
 //! A store needs the guard if blobs are served under their old keys. An adopted directory needs none: the collector removes only
 //! the old name of a hard link. The guard is never removed, because a restore can bring old keys back into use.
 
-use crate::{
-    blobstore::{BlobStore, Key},
-    metadata::{MetadataStore, View},
-    storage::{
-        marker::{Marker, ensure_ours},
-        repair::transfer::abort_unfinished,
-    },
-    workers::{Report, Worker},
+use crate::storage::{
+    marker::{Marker, ensure_ours},
+    repair::transfer::abort_unfinished,
 };
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_base::workers::{Report, Worker};
+use flotilla_blobstore::{BlobStore, Key};
+use flotilla_metadata::{MetadataStore, View};
 use flotilla_proto::metadata::OLD_TREE;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;

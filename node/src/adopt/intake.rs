@@ -6,15 +6,15 @@ use super::{
     target::{Change, Item, Refusal, Target},
 };
 use crate::{
-    blobstore::{BlobStore, Key},
-    metadata::View,
     registry::{Registry, foreign_layers, new_id, put_command},
     storage::marker::ensure_ours,
-    workers::{Report, Worker, pace::backlog_cleared},
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_base::workers::{Report, Worker, pace::backlog_cleared};
+use flotilla_blobstore::{BlobStore, Key};
+use flotilla_metadata::View;
 use flotilla_proto::{
     admin::adoption::Kind,
     metadata::{HOUR_MS, changes::AdoptOutcome},

@@ -39,8 +39,8 @@ pub(crate) use intake::Adopter;
 pub(crate) use proof::list;
 pub(crate) use rehearsal::{Rehearsed, rehearse};
 
-use crate::metadata::{Error, View};
 use flotilla_client::words::count;
+use flotilla_metadata::{Error, View};
 use flotilla_proto::admin::adoption::Adoption;
 
 /// State of the adoption for operators; `None` if the cluster has adopted nothing.

@@ -5,8 +5,8 @@ use super::examine::{self, Failure, Found};
 use super::findings::Findings;
 use super::layout::{self, Entry, REPOSITORIES};
 use super::target::{Change, Item, Target};
-use crate::blobstore::{BlobStore, Key, OldFile};
 use anyhow::{Context as _, Result};
+use flotilla_blobstore::{BlobStore, Key, OldFile};
 use flotilla_proto::admin::adoption::Kind;
 use flotilla_proto::oci::{Digest, RepositoryName, Tag};
 use flotilla_proto::wire::metadata as wire;
@@ -186,7 +186,7 @@ impl<'a> Pass<'a> {
             self.notice_gone(Some(link))?;
             self.current.has_manifests = true;
         }
-        let at_wall = file.modified_ms.min(crate::clock::wall_ms());
+        let at_wall = file.modified_ms.min(flotilla_metadata::clock::wall_ms());
         let item = |repository, change| Item { repository, link: link.to_owned(), at_wall, change };
         match (entry, self.current.name.clone(), read) {
             (Entry::Unknown, ..) => _ = self.findings.add(Kind::Note, &file.path, "registry:2 does not use this file"),
@@ -372,7 +372,13 @@ impl<'a> Pass<'a> {
                 Entry::Revision(digest) => Change::GoneManifest(digest),
                 _ => continue,
             };
-            self.add(Item { repository: repository.parse()?, link, at_wall: crate::clock::wall_ms(), change }).await?;
+            self.add(Item {
+                repository: repository.parse()?,
+                link,
+                at_wall: flotilla_metadata::clock::wall_ms(),
+                change,
+            })
+            .await?;
         }
         self.flush().await
     }

@@ -1,7 +1,7 @@
 //! The list of all that a commit gives up: the findings of the last pass, and the blobs that the store has lost.
 
 use super::findings::Summary;
-use crate::metadata::{Error, View};
+use flotilla_metadata::{Error, View};
 use flotilla_proto::{
     admin::adoption::List,
     oci::{Algorithm, Hasher},

@@ -2,12 +2,10 @@
 
 use super::pass::Pass;
 use super::target::{Change, Item, Refusal, Target};
-use crate::{
-    blobstore::{BlobStore, Key},
-    registry::Upstreams,
-};
+use crate::registry::Upstreams;
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
+use flotilla_blobstore::{BlobStore, Key};
 use flotilla_client::progress::{Done, Progress};
 use flotilla_proto::{
     admin::adoption::Report,

@@ -6,15 +6,14 @@ use super::{old_tree::OldTree, *};
 use crate::{
     admin::Desk,
     auth::{Access, Grant},
-    blobstore::{self, BlobStore, fs::Filesystem},
     gc::verify::find_lost_blobs,
-    lifecycle::Lifecycle,
-    metadata::{Command, MetadataStore as _, local::LocalStore, state::invariants},
     registry::{Registry, Settings},
     storage::marker::Marker,
-    workers::Worker as _,
 };
+use flotilla_base::{lifecycle::Lifecycle, workers::Worker as _};
+use flotilla_blobstore::{self as blobstore, BlobStore, fs::Filesystem};
 use flotilla_client::progress::Progress;
+use flotilla_metadata::{Command, MetadataStore as _, local::LocalStore, state::invariants};
 use flotilla_proto::{
     admin::adoption::{Adoption, CommitAdoption},
     admin::{adoption::Report, keeping::Rollback},

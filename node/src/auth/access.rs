@@ -10,9 +10,9 @@ use super::{
     sso::{Freshness, accounts::Asked},
     token::{Claims, Proof, TOKEN_BYTES_MAX, TokenError, own::Issuer},
 };
-use crate::metadata::{MetadataStore, View};
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use flotilla_metadata::{MetadataStore, View};
 use flotilla_proto::{metadata::FULL_ACCESS_LEVELS, wire::metadata as wire};
 use std::{
     collections::BTreeSet,
@@ -172,7 +172,7 @@ impl Access {
         Self { people, ..self }
     }
 
-    /// See [`Config::users_need_rules`](crate::config::Config::users_need_rules).
+    /// See [`Config::users_need_rules`](flotilla_base::config::Config::users_need_rules).
     pub(crate) fn with_users_who_need_rules(self, users_need_rules: bool) -> Self {
         Self { users_need_rules, ..self }
     }

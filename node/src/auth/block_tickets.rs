@@ -8,7 +8,7 @@ use super::{
     Grant, NotVerified, Pull, Resource,
     token::own::{self, Issuer, Settings},
 };
-use crate::metadata::MetadataStore;
+use flotilla_metadata::MetadataStore;
 use flotilla_proto::oci::{Digest, RepositoryName};
 use quick_cache::sync::Cache;
 use std::{sync::Arc, time::Duration};
@@ -73,7 +73,8 @@ fn resource(repository: &RepositoryName, digest: Digest) -> Resource {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{auth::token::TokenError, metadata::local::LocalStore};
+    use crate::auth::token::TokenError;
+    use flotilla_metadata::local::LocalStore;
 
     #[tokio::test(start_paused = true)]
     async fn a_ticket_opens_one_blob_for_fifteen_minutes() {

@@ -1,5 +1,5 @@
 use super::NotVerified;
-use crate::limits::{Pass, network_of};
+use flotilla_base::limits::{Pass, network_of};
 use parking_lot::Mutex;
 use std::{collections::HashMap, net::IpAddr, time::Duration};
 use tokio::{

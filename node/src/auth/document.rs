@@ -18,7 +18,7 @@ use super::{
     robots,
     rules::{ANYONE, AUTHENTICATED},
 };
-use crate::config::{YamlFix, read_yaml};
+use flotilla_base::config::{YamlFix, read_yaml};
 use flotilla_client::text::visible;
 use flotilla_proto::{
     admin::access::{Mistake, POLICY_BYTES_MAX},

@@ -7,23 +7,7 @@ use flotilla_proto::oci::RepositoryName;
 use flotilla_proto::wire::metadata::{Actor, ActorKind, PolicyRule, Replicated, RequestInfo};
 use std::{fmt, marker::PhantomData, sync::Arc};
 
-pub(crate) use crate::config::Right;
-
-impl Right {
-    /// Actions that a token must allow for this right. Clients and token servers use `pull,push` to push, but only `delete` to
-    /// delete.
-    pub const fn needs(self) -> &'static [Self] {
-        match self {
-            Self::Pull => &[Self::Pull],
-            Self::Push => &[Self::Pull, Self::Push],
-            Self::Delete => &[Self::Delete],
-            Self::Manage => &[Self::Manage],
-            Self::Scan => &[Self::Scan],
-            Self::Report => &[Self::Report],
-            Self::Own => &[Self::Own],
-        }
-    }
-}
+pub(crate) use flotilla_base::config::Right;
 
 /// A right as a type.
 pub(crate) trait Kind {

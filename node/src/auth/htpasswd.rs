@@ -3,10 +3,10 @@
 //! An unknown user takes the same time as a wrong password.
 
 use super::{NotVerified, Users, password_checks::PasswordChecks};
-use crate::files::{OnDemand, Refusal, Watched};
 use anyhow::Context;
 use async_trait::async_trait;
 use base64::Engine;
+use flotilla_base::files::{OnDemand, Refusal, Watched};
 use futures_util::future::BoxFuture;
 use sha2::{Digest, Sha256};
 use std::{
@@ -198,8 +198,8 @@ fn bcrypt_cost(hash: &str) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        auth::password_checks::{ASKING_MAX, REMEMBERED, REMEMBERED_MAX, WAITING_MAX},
+    use crate::auth::password_checks::{ASKING_MAX, REMEMBERED, REMEMBERED_MAX, WAITING_MAX};
+    use flotilla_base::{
         files::INTERVAL,
         limits::{Admission, Class, Pass},
     };

@@ -9,11 +9,11 @@ use super::{
     robots::{self, Findings},
     rules::{Identity, Rules},
 };
-use crate::metadata::{
-    self, View,
+use flotilla_client::words::{duration, shell_word};
+use flotilla_metadata::{
+    self as metadata, View,
     query::{Account, Order},
 };
-use flotilla_client::words::{duration, shell_word};
 use flotilla_proto::admin::namespaces::namespace_of;
 use std::{collections::BTreeSet, fmt};
 

@@ -14,11 +14,8 @@ use super::{
     password_checks::PasswordChecks,
     records::{Error, Records, unavailable},
 };
-use crate::{
-    clock,
-    metadata::{self, View},
-};
 use async_trait::async_trait;
+use flotilla_metadata::{self as metadata, View, clock};
 use flotilla_proto::{admin::users::ChangePassword, metadata::SAFE_ACCESS_LEVEL, wire::metadata as wire};
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use tokio::task::spawn_blocking;

@@ -13,7 +13,7 @@ use super::{
         own::{Issuer, Settings},
     },
 };
-use crate::metadata::{self, MetadataStore};
+use flotilla_metadata::{self as metadata, MetadataStore};
 use flotilla_proto::wire::metadata as wire;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 

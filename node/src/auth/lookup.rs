@@ -5,10 +5,8 @@ use super::{
     robots::{self, Robot},
     rules::Identity,
 };
-use crate::{
-    limits::Rate,
-    metadata::{self, View, query::Account},
-};
+use flotilla_base::limits::Rate;
+use flotilla_metadata::{self as metadata, View, query::Account};
 use flotilla_proto::wire::metadata::Standing;
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -7,7 +7,7 @@
 //! `http.trustedproxies`, all clients count as one.
 
 use super::{NotVerified, delay::Delays, records::fingerprint};
-use crate::limits::{Class, Pass, Pool};
+use flotilla_base::limits::{Class, Pass, Pool};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use std::{collections::HashMap, convert::Infallible, net::IpAddr, sync::Arc, time::Duration};

@@ -10,18 +10,15 @@ use super::{
     rules::{self, Identity, Reason, Rules},
     token::Claims,
 };
-use crate::{
-    config::Config,
-    limits::Rate,
-    metadata::{self, View},
-};
+use flotilla_base::{config::Config, limits::Rate};
+use flotilla_metadata::{self as metadata, View};
 use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};
 use quick_cache::{Weighter, sync::Cache};
 use sha2::{Digest as _, Sha256};
 use std::{collections::BTreeSet, sync::Arc};
 use tracing::warn;
 
-pub(crate) use crate::config::{AccessRule as Rule, Who};
+pub(crate) use flotilla_base::config::{AccessRule as Rule, Who};
 
 /// The rules. Cheap to clone.
 #[derive(Clone, Debug)]

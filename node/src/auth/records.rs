@@ -8,8 +8,8 @@
 //! - The local state lacks the credentials. Another node may just have issued them.
 
 use super::{NotVerified, Person, Policy};
-use crate::metadata::{
-    self, MetadataStore, Terms, View,
+use flotilla_metadata::{
+    self as metadata, MetadataStore, Terms, View,
     state::sites::{is_home, is_own},
 };
 use flotilla_proto::{metadata::changes::Change, wire::metadata as wire};

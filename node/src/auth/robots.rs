@@ -20,10 +20,7 @@ use super::{
     pattern::is_pattern,
     records::{Error, Records, hash, unavailable},
 };
-use crate::{
-    clock,
-    metadata::{self, View},
-};
+use flotilla_metadata::{self as metadata, View, clock};
 use flotilla_proto::{
     admin::access::ImportRobot,
     browse::Time,

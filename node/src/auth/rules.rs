@@ -10,7 +10,7 @@ use super::{
     Resource, Right, Rule, Who,
     pattern::{Parts, Template, fill_some, matches},
 };
-use crate::limits::Rate;
+use flotilla_base::limits::Rate;
 use flotilla_proto::{admin::namespaces::namespace_of, wire::metadata as wire};
 use std::{
     borrow::Cow,

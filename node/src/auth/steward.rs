@@ -26,7 +26,8 @@ use super::{
     robots::{Allowed, Robots},
     suspension::{self, SuspensionPlan},
 };
-use crate::{clock, retention, warning::Warning};
+use crate::{retention, warning::Warning};
+use flotilla_metadata::clock;
 
 use flotilla_proto::{
     admin::{

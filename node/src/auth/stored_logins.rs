@@ -6,11 +6,12 @@ use super::{
     records::{Error, Records, hash, unavailable},
     sso::{Callback, accounts},
 };
-use crate::{
-    clock::{self, millis},
-    metadata::{self, View, state::accounts::has_present_password},
-};
 use bytes::Bytes;
+use flotilla_metadata::{
+    self as metadata, View,
+    clock::{self, millis},
+    state::accounts::has_present_password,
+};
 use flotilla_proto::{
     admin::access::{self, LoginKind as Kind},
     browse::Time,

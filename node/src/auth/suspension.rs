@@ -5,9 +5,9 @@
 //! that had no owner before is not on the list; therefore an upgrade suspends nothing.
 
 use super::rules::Rules;
-use crate::metadata::{self, View};
 use crate::{auth::plan::Change, warning::Warning};
 use flotilla_client::words::count;
+use flotilla_metadata::{self as metadata, View};
 use flotilla_proto::wire::metadata as wire;
 use std::collections::BTreeMap;
 

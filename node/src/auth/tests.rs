@@ -3,7 +3,8 @@
 mod harbor;
 
 use super::{document::Document, robots::Manager, *};
-use crate::{config::from_yaml, metadata::local::LocalStore};
+use flotilla_base::config::from_yaml;
+use flotilla_metadata::local::LocalStore;
 use flotilla_proto::{
     admin::access::{CheckAccess, CreateRobot},
     metadata::FEATURE_LEVEL,

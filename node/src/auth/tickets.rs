@@ -10,7 +10,7 @@ use super::{
         own::{self, Issuer, Settings},
     },
 };
-use crate::metadata::MetadataStore;
+use flotilla_metadata::MetadataStore;
 use flotilla_proto::oci::{Digest, RepositoryName};
 use std::{sync::Arc, time::Duration};
 
@@ -72,7 +72,7 @@ impl Tickets {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::local::LocalStore;
+    use flotilla_metadata::local::LocalStore;
 
     #[tokio::test(start_paused = true)]
     async fn a_ticket_ends_after_an_hour() {

@@ -8,9 +8,11 @@ use super::{
     read::{self, Archive},
     write::{self, Unfinished},
 };
-use crate::{blobstore::BlobStore, metadata::MetadataStore as _, raft::RaftStore};
 use anyhow::Context as _;
+use flotilla_blobstore::BlobStore;
 use flotilla_client::progress::Progress;
+use flotilla_metadata::MetadataStore as _;
+use flotilla_raft::RaftStore;
 use futures_util::TryStreamExt as _;
 use std::{future::ready, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};

@@ -2,15 +2,13 @@
 //! written.
 
 use super::{read::Point, restore::Source};
-use crate::{
-    blobstore::BlobStore,
-    gc::verify::find_lost_blobs,
-    metadata::{Command, Error, MetadataStore, Outcome, RequestInfo, View},
-    raft::{make_dir, offline::Restored},
-};
+use crate::gc::verify::find_lost_blobs;
 use anyhow::Context;
 use async_trait::async_trait;
+use flotilla_blobstore::BlobStore;
+use flotilla_metadata::{Command, Error, MetadataStore, Outcome, RequestInfo, View};
 use flotilla_proto::{admin::Verification, oci::Digest};
+use flotilla_raft::{make_dir, offline::Restored};
 use std::{
     collections::BTreeSet,
     env, fs,

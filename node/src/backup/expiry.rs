@@ -1,16 +1,12 @@
 //! Deletes the parts of the primary's archive that are older than its window.
 
 use super::{Archiver, format::Place, lineage::Parent, read::Archive};
-use crate::{
-    blobstore::Key,
-    clock::millis,
-    gc::keeps_everything,
-    metadata::MetadataStore as _,
-    storage::marker::ensure_ours,
-    workers::{Report, Worker},
-};
+use crate::{gc::keeps_everything, storage::marker::ensure_ours};
 use anyhow::Context;
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker};
+use flotilla_blobstore::Key;
+use flotilla_metadata::{MetadataStore as _, clock::millis};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio_util::sync::CancellationToken;
 

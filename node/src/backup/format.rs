@@ -16,8 +16,8 @@
 //! the log, `cluster.SnapshotChunk` as sent to other nodes, or `metadata.DeletesDone`. Secrets are overwritten with zeros.
 //! A name is never written twice, so its last field is random.
 
-use crate::blobstore::{Key, KeyError, Listed};
 use bytes::Bytes;
+use flotilla_blobstore::{Key, KeyError, Listed};
 use flotilla_proto::oci::{Algorithm, Digest, Hasher};
 use prost::Message;
 

@@ -14,13 +14,11 @@ use super::{
     read::{self, Archive},
     restore::{Loaded, Source, is_unrestorable},
 };
-use crate::{
-    blobstore::BlobStore,
-    raft::has_awaited,
-    storage::roles::{Stores, marker_of},
-};
+use crate::storage::roles::{Stores, marker_of};
 use anyhow::{Context as _, bail};
+use flotilla_blobstore::BlobStore;
 use flotilla_proto::wire::cluster::Entry;
+use flotilla_raft::has_awaited;
 use futures_util::StreamExt as _;
 use std::{path::Path, sync::Arc, time::Duration};
 use tokio::time::timeout;

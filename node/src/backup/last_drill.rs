@@ -7,12 +7,10 @@
 //! result within a minute. A restored cluster keeps it for as long as it keeps the earlier archive.
 
 use super::{format::Place, lineage::Parent, read, write};
-use crate::{
-    blobstore::{BlobStore, Key},
-    clock,
-};
 use anyhow::ensure;
 use bytes::Bytes;
+use flotilla_blobstore::{BlobStore, Key};
+use flotilla_metadata::clock;
 
 const PASSED: &str = "passed";
 const HASHED: &str = "hashed";

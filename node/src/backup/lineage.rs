@@ -3,9 +3,9 @@
 //! links to that one, too. So the store shows which cluster was the last, even if its marker is an old copy.
 
 use super::{format::Place, read, write};
-use crate::blobstore::{BlobStore, Key};
 use anyhow::Context;
 use bytes::Bytes;
+use flotilla_blobstore::{BlobStore, Key};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -177,7 +177,7 @@ impl Lineage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::blobstore::memory::Memory;
+    use flotilla_blobstore::memory::Memory;
 
     #[tokio::test]
     async fn the_successor_is_the_last_cluster_that_has_run() {

@@ -4,11 +4,12 @@ use super::{
     format::Place,
     read::{self, Archive, Point},
 };
-use crate::{blobstore::BlobStore, raft::RaftStore};
+use flotilla_blobstore::BlobStore;
 use flotilla_proto::wire::{
     cluster::Entry,
     metadata::{Command, Operation, command::Kind},
 };
+use flotilla_raft::RaftStore;
 use futures_util::StreamExt as _;
 use prost::Message as _;
 use std::{collections::VecDeque, sync::Arc, time::Duration};

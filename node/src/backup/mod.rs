@@ -32,9 +32,11 @@ pub(crate) use archiver::{Destination, Held, Lag};
 pub(crate) use metrics::Metrics;
 pub(crate) use status::status;
 
-use crate::{config::Config, problems::kinds, raft::RaftStore, storage::roles::Stores, workers::Supervisor};
+use crate::storage::roles::Stores;
 use archiver::{IDLE, Snapshots};
 use expiry::Expiry;
+use flotilla_base::{config::Config, problems::kinds, workers::Supervisor};
+use flotilla_raft::RaftStore;
 use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
 

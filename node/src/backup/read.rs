@@ -1,13 +1,11 @@
 //! Reads archives. Nothing is taken from a damaged object.
 
 use super::format::{self, LogName, Object, Place, SnapshotName, Unusable};
-use crate::{
-    blobstore::{self, BlobStore, Key, Listed},
-    clock,
-    storage::integrity::diagnose,
-};
+use crate::storage::integrity::diagnose;
 use bytes::{Bytes, BytesMut};
+use flotilla_blobstore::{self as blobstore, BlobStore, Key, Listed};
 use flotilla_client::progress::{Done, Progress};
+use flotilla_metadata::clock;
 use flotilla_proto::wire::{cluster as wire, metadata as meta};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use prost::Message as _;

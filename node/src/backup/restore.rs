@@ -23,18 +23,16 @@ use super::{
     read::{self, Archive, Entry, Moment, Point, Snapshot},
     write,
 };
-use crate::{
-    blobstore::{BlobStore, Key},
-    raft::{
-        self,
-        offline::{Restored, new_store},
-        types::NodeInfo,
-    },
-    storage::marker::{Kind, Marker, Role},
-};
+use crate::storage::marker::{Kind, Marker, Role};
 use anyhow::{Context, ensure};
+use flotilla_blobstore::{BlobStore, Key};
 use flotilla_client::progress::{Done, Progress};
 use flotilla_proto::wire::{cluster as wire, metadata as meta};
+use flotilla_raft::{
+    self as raft,
+    offline::{Restored, new_store},
+    types::NodeInfo,
+};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use std::{collections::BTreeSet, path::Path, sync::Arc};

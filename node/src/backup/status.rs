@@ -3,8 +3,9 @@ use super::{
     lineage::Parent,
     read::{Archive, Point, Span},
 };
-use crate::{blobstore::BlobStore, clock, metadata::MetadataStore};
 use anyhow::Context;
+use flotilla_blobstore::BlobStore;
+use flotilla_metadata::{MetadataStore, clock};
 use flotilla_proto::admin;
 use std::sync::Arc;
 

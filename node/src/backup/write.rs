@@ -1,14 +1,12 @@
 //! Writes objects of the archive.
 
 use super::format::{Content, OBJECT_BYTES, Place, SnapshotName};
-use crate::{
-    blobstore::{self, BlobStore, Key},
-    raft::StateCopy,
-    workers::pace::Pace,
-};
 use anyhow::Context;
 use bytes::Bytes;
+use flotilla_base::workers::pace::Pace;
+use flotilla_blobstore::{self as blobstore, BlobStore, Key};
 use flotilla_proto::wire::cluster::snapshot_chunk::Part;
+use flotilla_raft::StateCopy;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 

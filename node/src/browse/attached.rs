@@ -2,7 +2,7 @@
 
 use super::documents::{Manifests, cut};
 use super::{Error, NAMED_MAX};
-use crate::metadata::{View, query::RepositoryId};
+use flotilla_metadata::{View, query::RepositoryId};
 use flotilla_proto::browse::Attached;
 use flotilla_proto::oci::{Digest, content::Kind, cosign};
 use std::collections::BTreeSet;

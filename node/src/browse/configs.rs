@@ -96,11 +96,11 @@ mod tests {
     use super::*;
     use crate::{
         auth::{Caller, Policy},
-        blobstore::memory::Memory,
-        lifecycle::Lifecycle,
-        metadata::local::LocalStore,
         registry::Settings,
     };
+    use flotilla_base::lifecycle::Lifecycle;
+    use flotilla_blobstore::memory::Memory;
+    use flotilla_metadata::local::LocalStore;
     use tokio::time::Instant;
 
     #[tokio::test(start_paused = true)]

@@ -3,10 +3,9 @@
 use super::{Browser, Error, NAMED_MAX, indexes_of, repository, resolve, tags_of};
 use crate::{
     auth::{Everything, Grant, Pull},
-    clock,
-    metadata::{View, query::RepositoryId},
     retention::runs_in,
 };
+use flotilla_metadata::{View, clock, query::RepositoryId};
 use flotilla_proto::browse::{Deletion, Doomed, Time};
 use flotilla_proto::oci::{Digest, Reference};
 use flotilla_proto::wire::metadata::GcMode;

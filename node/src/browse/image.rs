@@ -9,9 +9,9 @@ use super::{
 };
 use crate::{
     auth::{Everything, Grant, Pull},
-    metadata::{View, query::RepositoryId},
     retention::runs_in,
 };
+use flotilla_metadata::{View, query::RepositoryId};
 use flotilla_proto::{
     browse::{self, Content, Former, FormerImage, Image, Layer, Platform},
     oci::{Digest, Reference, RepositoryName, Tag},

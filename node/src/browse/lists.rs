@@ -10,13 +10,10 @@ use super::{
     selection::{Page, Part},
     tags_of,
 };
-use crate::{
-    auth::{Grant, Listing, Pull},
-    clock,
-    metadata::{
-        View,
-        query::{Deleted, Listed, Repository, RepositoryId},
-    },
+use crate::auth::{Grant, Listing, Pull};
+use flotilla_metadata::{
+    View, clock,
+    query::{Deleted, Listed, Repository, RepositoryId},
 };
 use flotilla_proto::{
     browse::{self, Images, Namespace, Order, Repositories, Stamp, Summary, Time, Totals, Trash, Trashed},

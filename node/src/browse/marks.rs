@@ -1,10 +1,8 @@
 //! The marks of a repository in a list: who may pull, its description, and the kind and the state of its newest tag.
 
 use super::{Browser, Error, documents::Manifests};
-use crate::{
-    auth::{Caller, Grant, Policy, Pull},
-    metadata::{View, query::Order},
-};
+use crate::auth::{Caller, Grant, Policy, Pull};
+use flotilla_metadata::{View, query::Order};
 use flotilla_proto::{
     browse::{Marks, Repository},
     oci::{Digest, RepositoryName},

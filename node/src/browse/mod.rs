@@ -31,13 +31,13 @@ pub(crate) use selection::Selection;
 
 use crate::{
     auth::{Grant, Pull},
-    metadata::{
-        self, View,
-        query::{Repository, RepositoryId},
-    },
     registry::{Error, Registry, documents, threads::Threads},
 };
 use configs::Configs;
+use flotilla_metadata::{
+    self as metadata, View,
+    query::{Repository, RepositoryId},
+};
 use flotilla_proto::{
     browse::{Named, Time},
     oci::{Digest, Reference, RepositoryName},

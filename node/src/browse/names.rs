@@ -1,9 +1,8 @@
 //! Names of the repositories that a caller may see.
 
 use super::{Error, repository};
-use crate::auth::Scope;
-use crate::metadata::{View, query::Listed};
-use crate::registry::list_in_scope;
+use crate::{auth::Scope, registry::list_in_scope};
+use flotilla_metadata::{View, query::Listed};
 use flotilla_proto::browse::{Folder, Order};
 use std::cmp::Reverse;
 

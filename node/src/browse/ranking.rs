@@ -11,9 +11,9 @@ mod text;
 use super::{Browser, Error, index_of, named};
 use crate::{
     auth::{Grant, Listing, Scope},
-    metadata::View,
     trust::findings::describe,
 };
+use flotilla_metadata::View;
 use flotilla_proto::{
     admin::findings::{Ranking, SearchFindings},
     browse::Holder,

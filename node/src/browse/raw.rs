@@ -2,8 +2,8 @@
 
 use super::{Browser, Error, configs::BYTES_MAX, repository};
 use crate::auth::{Grant, Pull};
-use crate::blobstore::ByteStream;
 use bytes::Bytes;
+use flotilla_blobstore::ByteStream;
 use flotilla_proto::oci::Digest;
 use futures_util::{StreamExt as _, stream};
 use std::{future::ready, iter::repeat_n};

@@ -1,7 +1,7 @@
 //! The images that clusters report as running, resolved to their manifests.
 
 use super::{Error, resolve};
-use crate::metadata::View;
+use flotilla_metadata::View;
 use flotilla_proto::oci::{Digest, Reference, RepositoryName};
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 
 use super::{Browser, Error, attached::belongs_to_image, index_of, named, names::Names, repository};
 use crate::auth::Listing;
-use crate::metadata::{View, query::RepositoryId};
+use flotilla_metadata::{View, query::RepositoryId};
 use flotilla_proto::browse::{Holder, Holders, Named};
 use flotilla_proto::oci::{Digest, DigestPrefix, ImageName};
 

@@ -6,10 +6,9 @@ use super::{
 };
 use crate::{
     auth::{Grant, Listing, Scope},
-    clock,
-    metadata::View,
     registry::Registry,
 };
+use flotilla_metadata::{View, clock};
 use flotilla_proto::{
     admin::{
         findings::{Ranking, SearchFindings},

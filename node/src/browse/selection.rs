@@ -1,7 +1,7 @@
 //! The wanted part of a list, and its place in the whole.
 
 use super::{Error, sorted::MARKS};
-use crate::metadata::{View, query::Listed};
+use flotilla_metadata::{View, query::Listed};
 use flotilla_proto::browse::{Order, Place};
 
 /// Bytes that names may take in a page, with all their repetitions.

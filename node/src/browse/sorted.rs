@@ -1,7 +1,7 @@
 //! The orders that have no index. Each page sorts its whole list, so a long one is shown by name.
 
 use super::{Error, Selection, selection::Page};
-use crate::metadata::query::Listed;
+use flotilla_metadata::query::Listed;
 use flotilla_proto::browse::Order;
 
 /// Longest list that is sorted.

@@ -8,14 +8,11 @@ pub(crate) mod commands;
 mod container;
 mod dev;
 
-use crate::{
-    config,
-    lifecycle::Lifecycle,
-    raft::{self, Failure},
-    server, telemetry,
-};
+use crate::server;
 use arguments::{Command, Config};
+use flotilla_base::{config, lifecycle::Lifecycle, telemetry};
 use flotilla_proto::admin::Collect;
+use flotilla_raft::{self as raft, Failure};
 use std::{io::Write as _, os::unix::process::CommandExt as _, path::Path, process::ExitCode, time::Duration};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{info, warn};

@@ -4,7 +4,8 @@ use super::{
     Outage, Permit,
     rules::{self, Facts, Reading, Verdict},
 };
-use crate::{clock, metadata::MetadataStore as _, storage::roles::StoreId};
+use crate::storage::roles::StoreId;
+use flotilla_metadata::{MetadataStore as _, clock};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, sleep_until};
 

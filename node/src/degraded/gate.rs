@@ -2,11 +2,9 @@
 //! proposals fail at once.
 
 use super::{Outage, POLL};
-use crate::{
-    metadata::{Command, Degraded, Error, MetadataStore, Outcome, RequestInfo, View},
-    storage::marker::Unchecked,
-};
+use crate::storage::marker::Unchecked;
 use async_trait::async_trait;
+use flotilla_metadata::{Command, Degraded, Error, MetadataStore, Outcome, RequestInfo, View};
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,

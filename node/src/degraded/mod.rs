@@ -22,18 +22,18 @@ mod sharing;
 
 pub(crate) use rules::{QUIET, Verdict};
 
-use crate::{
-    blobstore::{self, BlobStore},
-    config::Config,
-    metadata::{MetadataStore as _, View},
-    problems::{Finding, kinds},
-    raft::{FRESH, RaftStore, Soundness},
-    storage::{
-        monitor::{Monitors, place_of},
-        roles::Stores,
-    },
+use crate::storage::{
+    monitor::{Monitors, place_of},
+    roles::Stores,
 };
+use flotilla_base::{
+    config::Config,
+    problems::{Finding, kinds},
+};
+use flotilla_blobstore::{self as blobstore, BlobStore};
+use flotilla_metadata::{MetadataStore as _, View};
 use flotilla_proto::{admin::Remedy, wire::metadata as wire};
+use flotilla_raft::{FRESH, RaftStore, Soundness};
 use futures_util::future::join_all;
 use parking_lot::{Mutex, RwLock};
 use std::{

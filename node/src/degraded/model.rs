@@ -5,7 +5,7 @@
 mod two_stores;
 
 use super::rules::{Facts, HEARTBEAT_INTERVAL, QUIET, Reading, VALID, Verdict, decide};
-use crate::raft::Soundness;
+use flotilla_raft::Soundness;
 use stateright::{Checker as _, HasDiscoveries, Model, Property};
 use std::time::Duration;
 

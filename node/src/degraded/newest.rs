@@ -3,16 +3,16 @@
 
 use crate::{
     backup::{format::Place, read::Archive},
-    blobstore::BlobStore,
-    metadata::{View, overlay::Overlay, state::keys::Table},
-    raft::{Members, RaftStore},
     storage::roles::StoreId,
 };
 use anyhow::{Context as _, ensure};
+use flotilla_blobstore::BlobStore;
+use flotilla_metadata::{View, overlay::Overlay, state::keys::Table};
 use flotilla_proto::wire::{
     cluster::{CompareResponse, Entry, entry::Payload},
     metadata::Batch,
 };
+use flotilla_raft::{Members, RaftStore};
 use futures_util::StreamExt as _;
 use prost::Message as _;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -114,7 +114,7 @@ impl Newest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Command, state::MemoryTables};
+    use flotilla_metadata::{Command, state::MemoryTables};
     use flotilla_proto::{
         metadata::{TOKEN_SECRET_BYTES, batch_of, operation},
         wire::{cluster::LogId, metadata::AddTokenKey},

@@ -1,6 +1,6 @@
 //! Decides if a node without a leader serves pulls. `docs/outages.md` has these rules as a table, and `model` checks them.
 
-use crate::raft::Soundness;
+use flotilla_raft::Soundness;
 use std::time::Duration;
 
 /// Time between two heartbeats of a leader while a member does not follow it.

@@ -11,10 +11,10 @@ use super::{
 use crate::{
     backup::{format::Place, read},
     fencing::testimony,
-    raft::{Members, Soundness, replica::backup_log::Finding},
     storage::{monitor::Found, roles::StoreId, task::Task},
 };
 use anyhow::{Context as _, bail, ensure};
+use flotilla_raft::{Members, Soundness, replica::backup_log::Finding};
 use futures_util::future::{join, join_all};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};

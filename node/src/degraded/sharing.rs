@@ -4,13 +4,11 @@
 mod proof;
 
 use super::{Outage, POLL, Store};
-use crate::{
-    blobstore::{Error, Rejection},
-    raft::Members,
-    storage::monitor::{Found, look},
-};
+use crate::storage::monitor::{Found, look};
 use anyhow::{Context as _, ensure};
+use flotilla_blobstore::{Error, Rejection};
 use flotilla_proto::wire::cluster::{StoreState, store_state::Sharing};
+use flotilla_raft::Members;
 use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 

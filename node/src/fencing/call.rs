@@ -1,12 +1,10 @@
 //! Lets a process find out if the cluster that owns the blob store runs. It writes an object `call/<n>` to the archive of the
 //! cluster, and a node of the cluster writes `answer/<n>`. Both sides list these folders: NFS remembers that a name was missing.
 
-use crate::{
-    backup::{format::Place, read::each, write},
-    blobstore::{BlobStore, Error, Key},
-};
+use crate::backup::{format::Place, read::each, write};
 use anyhow::Context;
 use bytes::Bytes;
+use flotilla_blobstore::{BlobStore, Error, Key};
 use futures_util::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
@@ -223,7 +221,7 @@ struct Known {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::blobstore::memory::Memory;
+    use flotilla_blobstore::memory::Memory;
     use parking_lot::Mutex;
 
     fn line(store: &Memory) -> Line<'_> {

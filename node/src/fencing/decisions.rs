@@ -14,13 +14,6 @@ use crate::{
         lineage::{self, Lineage},
         read::{self, Archive, Point},
     },
-    blobstore::BlobStore,
-    lifecycle::Lifecycle,
-    metadata::MetadataStore as _,
-    raft::{
-        RaftStore,
-        offline::{Aside, Origin as _},
-    },
     storage::{
         marker::{Marker, Role, Unchecked},
         monitor::{Found, look, place_of},
@@ -28,9 +21,16 @@ use crate::{
     },
 };
 use anyhow::{Context, bail, ensure};
+use flotilla_base::lifecycle::Lifecycle;
+use flotilla_blobstore::BlobStore;
+use flotilla_metadata::MetadataStore as _;
 use flotilla_proto::{
     admin::Refused,
     wire::{cluster::store_state::Sharing, metadata as wire},
+};
+use flotilla_raft::{
+    RaftStore,
+    offline::{Aside, Origin as _},
 };
 use futures_util::{TryStreamExt as _, future::try_join_all};
 use std::{collections::BTreeSet, time::Duration};

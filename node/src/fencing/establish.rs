@@ -12,14 +12,14 @@ use crate::{
         format::{Place, SnapshotName},
         lineage,
     },
-    blobstore::{BlobStore, Key, MARKER},
-    metadata::{self, MetadataStore},
     storage::{
         marker::{Kind, Marker},
         monitor::{self, Found, HEDGE},
     },
 };
 use anyhow::{anyhow, bail, ensure};
+use flotilla_blobstore::{BlobStore, Key, MARKER};
+use flotilla_metadata::{self as metadata, MetadataStore};
 use flotilla_proto::{admin::Refused, metadata::OLD_TREE, wire::metadata as wire};
 use std::{path::Path, time::Duration};
 use tokio::time::Instant;

@@ -20,13 +20,10 @@ pub(crate) use origin::SILENCE;
 pub(crate) use standing::{newest_testimony, testimony};
 pub(crate) use watch::NOTICE;
 
-use crate::{
-    blobstore::BlobStore,
-    config::Config,
-    problems::Finding,
-    raft::offline::Aside,
-    storage::{marker::Kind, monitor::Monitors, roles::Stores},
-};
+use crate::storage::{marker::Kind, monitor::Monitors, roles::Stores};
+use flotilla_base::{config::Config, problems::Finding};
+use flotilla_blobstore::BlobStore;
+use flotilla_raft::offline::Aside;
 use parking_lot::{Mutex, MutexGuard};
 use std::{fmt, path::PathBuf, sync::Arc};
 use tokio::{runtime::Handle, sync::Notify};

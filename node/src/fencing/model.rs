@@ -3,12 +3,10 @@
 //! commands. A mutant hides one fact from the rules.
 
 use super::rules::{Empty, Heard, Standing, may_replace, may_restore, standing, steps_back};
-use crate::{
-    raft::{
-        replica::step::{Log, Role, Step, step},
-        types::{LeaderId, LogId},
-    },
-    storage::{marker::Kind, monitor::Found},
+use crate::storage::{marker::Kind, monitor::Found};
+use flotilla_raft::{
+    replica::step::{Log, Role, Step, step},
+    types::{LeaderId, LogId},
 };
 use stateright::{Checker as _, HasDiscoveries, Model, Property};
 

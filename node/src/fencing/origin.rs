@@ -7,7 +7,6 @@ use super::{
     rules::{Empty, Heard, Refusal, may_restore},
 };
 use crate::{
-    backoff::Backoff,
     backup::{
         format::Place,
         history::{self, Newest},
@@ -15,18 +14,18 @@ use crate::{
         read::{Archive, Moment},
         restore::{CHECK_ACCESS, HOLD, Loaded, Source, Successor, is_damage},
     },
-    blobstore::Key,
-    problems::Finding,
-    raft::{
-        self,
-        offline::{self, Restored},
-        types::NodeInfo,
-    },
     storage::marker::{Kind, Marker, Unchecked},
 };
 use anyhow::Context as _;
 use async_trait::async_trait;
+use flotilla_base::{backoff::Backoff, problems::Finding};
+use flotilla_blobstore::Key;
 use flotilla_proto::admin::Remedy;
+use flotilla_raft::{
+    self as raft,
+    offline::{self, Restored},
+    types::NodeInfo,
+};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},

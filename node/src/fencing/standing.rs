@@ -12,8 +12,6 @@ use crate::{
         lineage::Lineage,
         read::{self, Archive},
     },
-    blobstore::{BlobStore, Key},
-    raft::replica::backup_log::{Objection, Testimony, Unread, Witness},
     storage::{
         marker::Marker,
         monitor::{Found, look, place_of, unmarked},
@@ -21,7 +19,9 @@ use crate::{
     },
 };
 use async_trait::async_trait;
+use flotilla_blobstore::{BlobStore, Key};
 use flotilla_proto::wire::metadata as wire;
+use flotilla_raft::replica::backup_log::{Objection, Testimony, Unread, Witness};
 use futures_util::StreamExt as _;
 use std::sync::Arc;
 use tracing::warn;

@@ -3,15 +3,14 @@
 use super::{Ownership, call::Line, rules::steps_back, standing::displaced};
 use crate::{
     backup::lineage::Lineage,
-    lifecycle::Lifecycle,
-    problems::Finding,
-    raft::{ClusterState, RaftStore, offline::Aside},
     storage::{
         marker::{Kind, Marker},
         monitor::{Found, INTERVAL_URGENT, Report, place_of},
     },
 };
+use flotilla_base::{lifecycle::Lifecycle, problems::Finding};
 use flotilla_proto::{admin::Remedy, wire::metadata as wire};
+use flotilla_raft::{ClusterState, RaftStore, offline::Aside};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
@@ -149,13 +148,11 @@ fn asks(who: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::lineage;
     use crate::storage::{monitor::Monitors, roles::Stores};
-    use crate::{
-        backup::lineage,
-        blobstore::{BlobStore as _, memory::Memory},
-        raft::tests::cluster::config_of,
-    };
     use bytes::Bytes;
+    use flotilla_blobstore::{BlobStore as _, memory::Memory};
+    use flotilla_raft::testing::config_of;
     use std::sync::Arc;
     use tokio::sync::mpsc;
 

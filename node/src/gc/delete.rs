@@ -2,13 +2,11 @@
 //! also deletes keys that other nodes leave behind. A key is only reported as deleted after the store has confirmed it.
 
 use super::{STEP, STEP_LIMIT, Setup, ensure_deletable, keeps_everything, share::Share};
-use crate::{
-    blobstore::{BlobStore, Key},
-    metadata::{MetadataStore, View},
-    workers::{Report, Scope, Worker, pace::Pace},
-};
 use anyhow::Context;
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Scope, Worker, pace::Pace};
+use flotilla_blobstore::{BlobStore, Key};
+use flotilla_metadata::{MetadataStore, View};
 use flotilla_proto::wire::metadata as wire;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;

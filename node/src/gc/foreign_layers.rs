@@ -4,10 +4,8 @@
 //! anything.
 
 use super::{Setup, queues::Queue};
-use crate::{
-    metadata::{MetadataStore, View},
-    workers::Report,
-};
+use flotilla_base::workers::Report;
+use flotilla_metadata::{MetadataStore, View};
 use flotilla_proto::wire::metadata as wire;
 use tokio::task::spawn_blocking;
 

@@ -2,13 +2,13 @@
 //! lost one has returned. Then they need not be pushed again.
 
 use super::Setup;
-use crate::{
-    metadata::query::Blob,
+use crate::storage::repair::{run_all, transfer::COPIES};
+use async_trait::async_trait;
+use flotilla_base::{
     rate::Rate,
-    storage::repair::{run_all, transfer::COPIES},
     workers::{Report, Worker},
 };
-use async_trait::async_trait;
+use flotilla_metadata::query::Blob;
 use flotilla_proto::{oci::Digest, wire::metadata as wire};
 use std::time::Duration;
 use tokio::{task::spawn_blocking, time::Instant};

@@ -40,13 +40,10 @@ pub(crate) use share::{Share, ShareOf};
 #[cfg(test)]
 pub(crate) use tests::settle;
 
-use crate::{
-    blobstore::BlobStore,
-    config,
-    metadata::{MetadataStore, View},
-    storage::{marker::ensure_ours, repair::Healer},
-    workers::Supervisor,
-};
+use crate::storage::{marker::ensure_ours, repair::Healer};
+use flotilla_base::{config, workers::Supervisor};
+use flotilla_blobstore::BlobStore;
+use flotilla_metadata::{MetadataStore, View};
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
 use queues::Shorten;
 use std::{sync::Arc, time::Duration};

@@ -4,12 +4,10 @@
 //! It begins `gc.deletedelay` after the commit. Until then, the archive can restore moments that need the whole tree.
 
 use super::{STEP, Setup, collects, sweep};
-use crate::{
-    blobstore::Key,
-    workers::{Report, Worker, pace::Pace},
-};
 use anyhow::Context as _;
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker, pace::Pace};
+use flotilla_blobstore::Key;
 use flotilla_proto::{metadata::OLD_TREE, wire::metadata as wire};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use tokio_util::sync::CancellationToken;

@@ -1,11 +1,9 @@
 //! Workers that process the queues of the state, one bounded change at a time.
 
 use super::{STEP_LIMIT, Setup, collect_links, collects};
-use crate::{
-    metadata::View,
-    workers::{Report, Worker, pace::Pace},
-};
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker, pace::Pace};
+use flotilla_metadata::View;
 use flotilla_proto::{metadata::START_DELETE_MAX, wire::metadata as wire};
 use std::marker::PhantomData;
 use tokio::time::Instant;

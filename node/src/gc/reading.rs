@@ -1,14 +1,11 @@
 //! Reads stored blobs again, to compare them with their digests.
 
 use super::Setup;
-use crate::{
-    blobstore::{BlobStore, ByteStream, Error, Key, read_objects},
-    checksums::Renewal,
-    metadata::query::Blob,
-    storage::integrity::diagnose,
-    workers::pace::Pace,
-};
+use crate::storage::integrity::diagnose;
 use anyhow::Context;
+use flotilla_base::workers::pace::Pace;
+use flotilla_blobstore::{BlobStore, ByteStream, Error, Key, checksums::Renewal, read_objects};
+use flotilla_metadata::query::Blob;
 use flotilla_proto::{
     oci::{Digest, Hasher},
     wire::metadata as wire,

@@ -6,15 +6,13 @@
 //! never resumes collection: an operator has to find the cause first.
 
 use super::Setup;
-use crate::{
-    metadata::{
-        View,
-        state::{Tables, TablesError, invariants::violations},
-    },
-    workers::{Report, Scope, Worker},
-};
 use anyhow::Context;
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Scope, Worker};
+use flotilla_metadata::{
+    View,
+    state::{Tables, TablesError, invariants::violations},
+};
 use flotilla_proto::wire::metadata as wire;
 use std::{cell::Cell, io, thread, time::Duration};
 use tokio::time::Instant;

@@ -4,12 +4,12 @@
 //! blobs. Adopted blobs come first: nothing has hashed them yet.
 
 use super::{STEP, Setup, reading::Reading};
-use crate::{
+use async_trait::async_trait;
+use flotilla_base::{
     config,
-    metadata::{View, query::Blob},
     workers::{Report, Worker},
 };
-use async_trait::async_trait;
+use flotilla_metadata::{View, query::Blob};
 use flotilla_proto::oci::{Algorithm, Digest, Hasher};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};

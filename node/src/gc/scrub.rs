@@ -9,15 +9,13 @@ use super::{
     STEP, STEP_LIMIT, Setup, collects, ok_or_keep,
     sweep::{self, delete_strays},
 };
-use crate::{
-    blobstore::Key,
-    metadata::View,
-    storage::repair::comparison::Page,
-    workers::{Report, Worker},
-};
+use crate::storage::repair::comparison::Page;
 use anyhow::Context;
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_base::workers::{Report, Worker};
+use flotilla_blobstore::Key;
+use flotilla_metadata::View;
 use flotilla_proto::{metadata::OLD_TREE, wire::metadata as wire};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;

@@ -1,11 +1,7 @@
 //! The delays of garbage collection (GC) as a replicated setting.
 
-use crate::{
-    clock::millis,
-    config::Gc,
-    metadata::{self, View},
-    workers::settings::Setting,
-};
+use flotilla_base::{config::Gc, workers::settings::Setting};
+use flotilla_metadata::{self as metadata, View, clock::millis};
 use flotilla_proto::{metadata::HOUR_MS, wire::metadata as wire};
 use std::time::Duration;
 
@@ -49,8 +45,8 @@ impl Setting for Delays {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{MetadataStore as _, local::LocalStore};
-    use crate::workers::{Report, Worker as _, settings::Replicated};
+    use flotilla_base::workers::{Report, Worker as _, settings::Replicated};
+    use flotilla_metadata::{MetadataStore as _, local::LocalStore};
     use flotilla_proto::metadata::GC_DELAYS;
     use std::sync::Arc;
     use tokio_util::sync::CancellationToken;

@@ -7,13 +7,11 @@
 //! object that this node's state does not record never will be.
 
 use super::{STEP, Setup, collects, ok_or_keep};
-use crate::{
-    blobstore::{Key, Listed, Upload},
-    metadata::View,
-    workers::{Report, Worker, pace::Pace},
-};
 use anyhow::Context;
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker, pace::Pace};
+use flotilla_blobstore::{Key, Listed, Upload};
+use flotilla_metadata::View;
 use flotilla_proto::wire::metadata as wire;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};

@@ -5,11 +5,9 @@ mod world;
 pub(crate) use world::settle;
 
 use super::*;
-use crate::{
-    blobstore::Key,
-    metadata::{Command, state::hand_over},
-    workers::Worker,
-};
+use flotilla_base::workers::Worker;
+use flotilla_blobstore::Key;
+use flotilla_metadata::{Command, state::hand_over};
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -108,7 +106,7 @@ async fn each_stage_pauses_while_a_member_is_behind_with_its_checkpoints() {
     async fn pauses(log: &world::Log, worker: &mut impl Worker) {
         log.is_backlogged.store(true, Relaxed);
         let report = worker.pass(&CancellationToken::new()).await.unwrap();
-        assert_eq!(report, crate::workers::Report { done: 0, more: true });
+        assert_eq!(report, flotilla_base::workers::Report { done: 0, more: true });
 
         log.is_backlogged.store(false, Relaxed);
         assert_eq!(passes(worker).await, 1);
@@ -746,7 +744,7 @@ async fn only_intact_blobs_get_new_checksums() {
         let blob = world.view().blob_anywhere(digest).unwrap().unwrap();
         hex::encode(world.view().segments(&blob.segment_list, 1).unwrap().remove(0).crcs)
     };
-    crate::checksums::tests::remove_checksums(&world.log.store);
+    world.log.store.remove_checksums();
     assert_eq!(crcs(&intact), "");
 
     let mut rehash = rehash::Rehash::new(world.setup.clone());

@@ -7,22 +7,19 @@ mod backups;
 pub(crate) use backups::Backups;
 
 use super::reading::{Pass, Step};
-use crate::{
-    blobstore::{BlobStore, Key},
-    lifecycle::Lifecycle,
-    metadata::{
-        MetadataStore, View,
-        query::Blob,
-        state::{
-            invariants::violations,
-            tables::{Pair, Tables, TablesError},
-        },
-    },
-    rate::Rate,
-    storage::repair::Healer,
-};
+use crate::storage::repair::Healer;
 use anyhow::Context;
+use flotilla_base::{lifecycle::Lifecycle, rate::Rate};
+use flotilla_blobstore::{BlobStore, Key};
 use flotilla_client::progress::Progress;
+use flotilla_metadata::{
+    MetadataStore, View,
+    query::Blob,
+    state::{
+        invariants::violations,
+        tables::{Pair, Tables, TablesError},
+    },
+};
 use flotilla_proto::{
     admin::{Refused, Verification, Verify},
     oci::Digest,

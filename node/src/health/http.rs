@@ -1,7 +1,7 @@
 //! Check of an HTTP service: a `HEAD` request must return the expected status.
 
-use crate::config;
 use anyhow::Context;
+use flotilla_base::config;
 use flotilla_client::http::{Body, Client, Settings};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
 

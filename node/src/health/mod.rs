@@ -11,10 +11,10 @@ mod probe;
 mod tests;
 mod watch;
 
-use crate::{
+use crate::storage::monitor::Monitors;
+use flotilla_base::{
     config::{self, Pace},
     lifecycle::Lifecycle,
-    storage::monitor::Monitors,
 };
 use metrics::Metrics;
 use parking_lot::{Mutex, MutexGuard};

@@ -1,7 +1,8 @@
 //! Targets of the health checks.
 
 use super::{Kind, http};
-use crate::{config, storage::monitor::Monitors};
+use crate::storage::monitor::Monitors;
+use flotilla_base::config;
 use std::{path::PathBuf, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 

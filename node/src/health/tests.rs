@@ -1,11 +1,9 @@
 use super::*;
-use crate::{
-    blobstore::memory::Memory,
-    config::{Check, Checked, HttpService},
-    raft::ClusterState,
-    storage::{marker::Marker, roles::Stores},
-};
+use crate::storage::{marker::Marker, roles::Stores};
+use flotilla_base::config::{Check, Checked, HttpService};
+use flotilla_blobstore::memory::Memory;
 use flotilla_proto::wire::metadata as wire;
+use flotilla_raft::ClusterState;
 use std::{
     path::PathBuf,
     sync::atomic::{AtomicU16, AtomicUsize},

@@ -1,7 +1,7 @@
 //! Runs one check repeatedly.
 
 use super::{Health, probe::Probe};
-use crate::config::Pace;
+use flotilla_base::config::Pace;
 use std::{future::Future, pin::pin, time::Duration};
 use tokio::time::{sleep, timeout};
 

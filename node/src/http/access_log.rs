@@ -1,7 +1,8 @@
 //! Access log. Every response is logged as a structured event, or as a line in Apache's combined format that other programs can
 //! read. Only the path of a request target is logged, because the query can contain secrets.
 
-use crate::{clock, config, telemetry::LogWriter};
+use flotilla_base::{config, telemetry::LogWriter};
+use flotilla_metadata::clock;
 use http::{HeaderName, Version, header, request::Parts};
 use std::{borrow::Cow, fmt::Write as _, io::Write as _, net::IpAddr, time::Duration};
 use tracing::{Level, event};

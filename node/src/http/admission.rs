@@ -8,10 +8,8 @@ use super::{
     route::{Route, is_read},
     v2::endpoint::Endpoint,
 };
-use crate::{
-    auth::{Caller, Pull},
-    limits::{Admission, CONNECTION_BYTES, Class, FREE_BYTES_MAX, Pass, Refusal, network_of},
-};
+use crate::auth::{Caller, Pull};
+use flotilla_base::limits::{Admission, CONNECTION_BYTES, Class, FREE_BYTES_MAX, Pass, Refusal, network_of};
 use flotilla_proto::oci::RepositoryName;
 use futures_util::StreamExt as _;
 use http::{Response, request::Parts};

@@ -1,11 +1,9 @@
 //! Request and response bodies.
 
-use crate::{
-    blobstore::ByteStream,
-    limits::Pass,
-    registry::{self, BodyError},
-};
+use crate::registry::{self, BodyError};
 use bytes::{Bytes, BytesMut};
+use flotilla_base::limits::Pass;
+use flotilla_blobstore::ByteStream;
 use futures_util::{Stream, StreamExt};
 use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;

@@ -2,8 +2,10 @@
 //! that every new error needs an explicit mapping.
 
 use super::{body::Body, headers, refusal, v2::endpoint::PathError};
-use crate::{auth, blobstore, metadata, proxy, registry};
+use crate::{auth, proxy, registry};
 use bytes::Bytes;
+use flotilla_blobstore as blobstore;
+use flotilla_metadata as metadata;
 use flotilla_proto::oci::{DigestError, ErrorCode, ManifestError, ReferenceError};
 use http::{HeaderValue, Response, StatusCode, header};
 use serde::Serialize;

@@ -10,11 +10,8 @@ use super::{
     route::Route,
     v2,
 };
-use crate::{
-    health::Health,
-    lifecycle::{Lifecycle, Readiness},
-    registry,
-};
+use crate::{health::Health, registry};
+use flotilla_base::lifecycle::{Lifecycle, Readiness};
 use http::{HeaderValue, Response, StatusCode, Version, header, request::Parts};
 use http_body::Body as _;
 use hyper::body::Incoming;

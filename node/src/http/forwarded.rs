@@ -5,7 +5,8 @@
 //! address that is not trusted is the client. The client may have forged everything to the left of it.
 
 use super::connection::client::Connection;
-use crate::{config::address, stateless::protocol::STATELESS};
+use crate::stateless::protocol::STATELESS;
+use flotilla_base::config::address;
 use http::{
     HeaderMap, HeaderName, Version,
     header::{self, FORWARDED, VIA},

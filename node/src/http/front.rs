@@ -6,16 +6,14 @@ use super::{
 };
 use crate::{
     admin::Operators,
-    audit::Audit,
     auth::{Access, Caller, NotVerified, Resource, sso::Freshness},
     health::Health,
-    lifecycle::Readiness,
-    limits::Admission,
     proxy::Proxy,
     registry::Registry,
     replication::sites::Sites,
     webhooks::Pulls,
 };
+use flotilla_base::{audit::Audit, lifecycle::Readiness, limits::Admission};
 use flotilla_proto::oci::RepositoryName;
 use http::{HeaderMap, header, request::Parts};
 use std::{

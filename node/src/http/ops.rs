@@ -1,12 +1,12 @@
 //! Pages for load balancers and monitoring: `/livez` and `/readyz`, and on the ops address also metrics and `/debug/*`.
 
 use super::{body::Body, error::Error, headers, route::single_slashes};
-use crate::{
-    health::Health,
+use crate::health::Health;
+use bytes::Bytes;
+use flotilla_base::{
     lifecycle::Readiness,
     telemetry::exposition::{Format, page},
 };
-use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use prometheus_client::registry::Registry;

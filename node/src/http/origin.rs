@@ -11,7 +11,7 @@ use super::{
     forwarded::{self, Said},
     ollama,
 };
-use crate::config::{self, Host, Network, address, authority};
+use flotilla_base::config::{self, Host, Network, address, authority};
 use http::{HeaderMap, Uri, header};
 use std::net::IpAddr;
 

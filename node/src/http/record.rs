@@ -8,10 +8,8 @@ use super::{
     metrics::{Answered, InFlight, Metrics},
     route::Route,
 };
-use crate::{
-    stateless::protocol::{PEER, STATELESS},
-    telemetry::spans,
-};
+use crate::stateless::protocol::{PEER, STATELESS};
+use flotilla_base::telemetry::spans;
 use http::{StatusCode, request::Parts};
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field::Empty, info_span};

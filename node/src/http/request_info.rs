@@ -1,7 +1,9 @@
 //! Description of a request, as the events that it causes contain it.
 
 use super::{connection::client::Client, origin::Origin};
-use crate::{audit::cut, auth::Caller, metadata::RequestInfo, webhooks::Requester};
+use crate::{auth::Caller, webhooks::Requester};
+use flotilla_base::audit::cut;
+use flotilla_metadata::RequestInfo;
 use flotilla_proto::metadata::REQUEST_BYTES_MAX;
 use http::{HeaderName, header, request::Parts};
 use prost::Message as _;

@@ -6,10 +6,10 @@ use super::query::Query;
 use super::v2::endpoint::{Endpoint, PathError};
 use crate::{
     auth::{Caller, TOKEN_PATHS},
-    config::Served,
     proxy::{Image, Place},
     stateless::protocol::BlocksTarget,
 };
+use flotilla_base::config::Served;
 use flotilla_proto::oci::ReferenceError;
 use http::{Method, request::Parts};
 

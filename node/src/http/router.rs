@@ -24,11 +24,11 @@ use super::{
     web,
 };
 use crate::{
-    lifecycle::Lifecycle,
     proxy::Image,
     registry,
     stateless::{REMOVALS_PARAMETER, removals_page},
 };
+use flotilla_base::lifecycle::Lifecycle;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use http_body::Body as _;
 use hyper::body::Incoming;

@@ -19,8 +19,6 @@ use super::{
 use crate::{
     auth::{NotVerified, TOKEN_PATHS},
     health::Health,
-    lifecycle::{Lifecycle, Readiness},
-    limits::{Admission, FREE_BYTES_MAX},
     registry,
     stateless::{
         self, MemberRequest, Relayed, RelayedBody, RemoteBlob, RequestContent, StatelessNode,
@@ -28,6 +26,10 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use flotilla_base::{
+    lifecycle::{Lifecycle, Readiness},
+    limits::{Admission, FREE_BYTES_MAX},
+};
 use futures_util::TryStreamExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use http_body::Body as _;

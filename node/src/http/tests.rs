@@ -39,14 +39,16 @@ mod web;
 
 use super::{AccessLog, Front, Limits, Listener as Listening, Metrics, Setup, body::Body, connection::server};
 use crate::{
-    audit::Audit,
     auth::Access,
-    blobstore::{BlobStore, memory::Memory},
-    lifecycle::{Lifecycle, Readiness},
-    metadata::{Command, MetadataStore, local::LocalStore},
     registry::{Registry, Settings},
 };
 use bytes::Bytes;
+use flotilla_base::{
+    audit::Audit,
+    lifecycle::{Lifecycle, Readiness},
+};
+use flotilla_blobstore::{BlobStore, memory::Memory};
+use flotilla_metadata::{Command, MetadataStore, local::LocalStore};
 use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Algorithm, Digest};
 use flotilla_proto::wire::metadata as wire;
@@ -335,6 +337,6 @@ fn a_body_knows_its_size() {
 
 /// A server outside a cluster, without requests of operators.
 fn front_of(setup: Setup) -> Front {
-    let admission = crate::limits::Admission::new(None, 2 << 30, setup.limits.requests);
+    let admission = flotilla_base::limits::Admission::new(None, 2 << 30, setup.limits.requests);
     Front::new(setup, None, admission, None)
 }

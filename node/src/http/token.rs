@@ -12,14 +12,12 @@ use super::{
     headers,
     query::Query,
 };
-use crate::{
-    auth::{
-        self, Caller, NotVerified, Pull,
-        sso::Freshness,
-        token::{Proof, Resource, granted, own},
-    },
-    metadata,
+use crate::auth::{
+    self, Caller, NotVerified, Pull,
+    sso::Freshness,
+    token::{Proof, Resource, granted, own},
 };
+use flotilla_metadata as metadata;
 use http::{Method, Response, header, request::Parts};
 use serde::Serialize;
 use tracing::warn;

@@ -6,10 +6,10 @@ use super::{
 };
 use crate::{
     auth::{Grant, Pull},
-    blobstore::{self, ByteStream, fs::spool::Spool},
     registry::{self, Served},
 };
 use bytes::Bytes;
+use flotilla_blobstore::{self as blobstore, ByteStream, fs::spool::Spool};
 use flotilla_proto::oci::Digest;
 use futures_util::{StreamExt as _, stream};
 use std::{

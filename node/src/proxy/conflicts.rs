@@ -2,13 +2,13 @@
 //! or through a node that lacks it. A reload that would cause this is refused.
 
 use super::{Proxy, names::Names};
-use crate::{
+use async_trait::async_trait;
+use flotilla_base::{
     config,
-    metadata::View,
     problems::kinds,
     workers::{Report, Scope, Supervisor, Worker},
 };
-use async_trait::async_trait;
+use flotilla_metadata::View;
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::{task::spawn_blocking, time::Instant};

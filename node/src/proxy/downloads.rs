@@ -9,12 +9,10 @@
 //! of the upload session, so the record of a stored blob tells every member which copies have turned out right.
 
 use super::{Error, Image, Kind, Proxy, nodes::ArrivingAtNode};
-use crate::{
-    blobstore::fs::spool::{Spool, Writer},
-    metadata::state::keys::Table,
-    registry::{self, Body, BodyError, Committed},
-};
+use crate::registry::{self, Body, BodyError, Committed};
 use bytes::Bytes;
+use flotilla_blobstore::fs::spool::{Spool, Writer};
+use flotilla_metadata::state::keys::Table;
 use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Digest, RepositoryName};
 use futures_util::{

@@ -1,4 +1,6 @@
-use crate::{blobstore, metadata, registry};
+use crate::registry;
+use flotilla_blobstore as blobstore;
+use flotilla_metadata as metadata;
 use std::{sync::Arc, time::Duration};
 
 /// Errors of the pull-through cache. All requests that waited for the same response get a copy.

@@ -1,10 +1,10 @@
 use super::Names;
-use crate::{
+use async_trait::async_trait;
+use flotilla_base::{
     config,
-    metadata::{self, MetadataStore},
     workers::{Report, Worker},
 };
-use async_trait::async_trait;
+use flotilla_metadata::{self as metadata, MetadataStore};
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;

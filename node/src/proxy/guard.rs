@@ -1,6 +1,6 @@
 //! Limits where an upstream can send this node. Its redirects and its token server are not covered by the configuration.
 
-use crate::telemetry::Throttle;
+use flotilla_base::telemetry::Throttle;
 use flotilla_client::http::{self as client, host_of, is_link_local, port_of};
 use http::Uri;
 use std::{

@@ -1,6 +1,6 @@
 use super::Proxy;
-use crate::workers::{Report, Worker};
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 

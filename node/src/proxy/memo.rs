@@ -1,7 +1,8 @@
 //! Remembers results for a while. A query runs once, however many callers wait for its result, and also goes on if they leave.
 
 use super::Error;
-use crate::{lifecycle::Lifecycle, registry};
+use crate::registry;
+use flotilla_base::lifecycle::Lifecycle;
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use parking_lot::{Mutex, MutexGuard};
 use quick_cache::unsync::Cache;

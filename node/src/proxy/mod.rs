@@ -47,15 +47,12 @@ pub(crate) use start::open;
 pub(crate) use start::{check, run, upstreams};
 pub(crate) use upstream::client_for;
 
-use crate::{
-    blobstore::fs::spool::Spools,
-    config,
-    lifecycle::Lifecycle,
-    metadata::MetadataStore,
-    registry::{Referrer, Registry},
-};
+use crate::registry::{Referrer, Registry};
 use anyhow::Context as _;
 use downloads::Downloads;
+use flotilla_base::{config, lifecycle::Lifecycle};
+use flotilla_blobstore::fs::spool::Spools;
+use flotilla_metadata::MetadataStore;
 use flotilla_proto::oci::{Digest, RepositoryName, Tag};
 use last::Last;
 use lists::{List, Room};

@@ -7,10 +7,10 @@
 use super::guard::is_localhost;
 use crate::{
     auth::{Cache, Grant, matches},
-    config,
-    metadata::{self, MetadataStore, View},
     registry::Upstreams,
 };
+use flotilla_base::config;
+use flotilla_metadata::{self as metadata, MetadataStore, View};
 use flotilla_proto::{metadata::WORK_MAX, oci::RepositoryName, wire::metadata as wire};
 use http::uri::Authority;
 use parking_lot::RwLock;
@@ -281,7 +281,7 @@ fn is_loopback(authority: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Command, local::LocalStore};
+    use flotilla_metadata::{Command, local::LocalStore};
 
     fn names(text: &str) -> Names {
         let text = format!("storage: {{filesystem: }}\nproxy: {text}");

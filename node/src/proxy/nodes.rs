@@ -2,11 +2,11 @@
 //! before it, and only then the upstream. So no node waits for one that waits for it, and usually a single one asks the upstream.
 
 use super::{Blob, Error, Found, Image, Proxy};
-use crate::raft::{Content, Handler, RaftStore};
 use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Algorithm, Digest, RepositoryName};
+use flotilla_raft::{Content, Handler, RaftStore};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use std::{future::ready, io, sync::Arc, time::Duration};

@@ -1,7 +1,8 @@
 //! Requests of operators.
 
 use super::{Error, Found, Place, Proxy};
-use crate::{auth::Grant, metadata::RequestInfo, registry};
+use crate::{auth::Grant, registry};
+use flotilla_metadata::RequestInfo;
 use flotilla_proto::{
     admin::{CacheStatus, Purged, Refused, UpstreamStatus},
     oci::{Digest, Reference, Tag},

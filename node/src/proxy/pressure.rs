@@ -4,12 +4,9 @@
 //! still reading one fails, and its retry fetches the layer from the upstream again.
 
 use super::eviction::RECENT_MS;
-use crate::{
-    gc::collects,
-    registry::Registry,
-    workers::{Report, Worker},
-};
+use crate::{gc::collects, registry::Registry};
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker};
 use flotilla_client::words;
 use flotilla_proto::wire::metadata as wire;
 use tokio_util::sync::CancellationToken;

@@ -1,7 +1,7 @@
 //! Ranges that a download will not reach soon are fetched by themselves. Lazy pulls begin with the end of a layer.
 
 use super::{Arriving, Kind};
-use crate::blobstore::ByteStream;
+use flotilla_blobstore::ByteStream;
 use futures_util::{StreamExt as _, stream};
 use std::{ops::Range, time::Duration};
 use tokio::time::timeout;

@@ -2,10 +2,9 @@
 //! node. So these tags are cached later, after the manifest was. A tag that has moved also waits, until its new image is here.
 
 use super::{Error, Found, Image, Proxy};
-use crate::clock::millis;
-use crate::metadata::{self, View, query::RepositoryId};
-use crate::workers::{Report, Scope, Worker};
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Scope, Worker};
+use flotilla_metadata::{self as metadata, View, clock::millis, query::RepositoryId};
 use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;

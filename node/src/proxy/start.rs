@@ -4,15 +4,11 @@ use super::{
     Eviction, Limits, Metrics, Names, Parts, Proxy, Tagging,
     conflicts::{self, Conflicts},
 };
-use crate::{
-    config::Config,
-    lifecycle::Lifecycle,
-    metadata::MetadataStore,
-    raft::RaftStore,
-    registry::{Registry, Upstreams},
-    workers::Supervisor,
-};
+use crate::registry::{Registry, Upstreams};
 use anyhow::Context;
+use flotilla_base::{config::Config, lifecycle::Lifecycle, workers::Supervisor};
+use flotilla_metadata::MetadataStore;
+use flotilla_raft::RaftStore;
 use prometheus_client::registry::Registry as MetricsRegistry;
 use std::sync::Arc;
 

@@ -9,18 +9,18 @@ mod login;
 mod pauses;
 
 use super::{Error, RETRY, guard::Guard, metrics::Metrics, names::Image};
-use crate::{
+use anyhow::Context as _;
+use flotilla_base::{
     config::{self, Login},
-    metadata::MetadataStore,
     telemetry::Throttle,
 };
-use anyhow::Context as _;
 use flotilla_client::{
     self as client,
     http::Settings,
     registry::{Blob, Credentials, Manifest, Referrer, digest_of},
     text,
 };
+use flotilla_metadata::MetadataStore;
 use flotilla_proto::oci::{Digest, ErrorCode, Reference, RepositoryName};
 use http::{HeaderMap, header::CONTENT_TYPE};
 use limits::{Kind, Limits};

@@ -1,14 +1,13 @@
 //! Reading and unlinking blobs.
 
 use super::{Error, Inner, Registry, Served, pushes::Use, read::Read};
-use crate::{
-    auth::{Delete, Grant, Pull},
-    blobcache,
-    blobstore::{self, ByteStream, Key},
-    checksums::{BLOCK, Check},
-    metadata::{self, View},
-};
+use crate::auth::{Delete, Grant, Pull};
 use bytes::Bytes;
+use flotilla_blobstore::{
+    self as blobstore, ByteStream, Key, blobcache,
+    checksums::{BLOCK, Check},
+};
+use flotilla_metadata::{self as metadata, View};
 use flotilla_proto::{
     metadata::changes::{TouchLinksOutcome, UnlinkOutcome},
     oci::{Digest, RepositoryName},

@@ -1,7 +1,7 @@
 //! Finds the images that lack a blob.
 
 use super::{Error, walk::Walk};
-use crate::metadata::View;
+use flotilla_metadata::View;
 use flotilla_proto::{
     admin::stores::{BrokenImage, BrokenImages},
     oci::Digest,

@@ -1,8 +1,6 @@
 use super::{Error, Registry};
-use crate::{
-    auth::{Listing, Scope},
-    metadata::{View, query::Listed},
-};
+use crate::auth::{Listing, Scope};
+use flotilla_metadata::{View, query::Listed};
 use flotilla_proto::browse::Order;
 
 /// Longer lists give way to pulls.

@@ -1,15 +1,12 @@
 //! Checks stored objects when a client's request gives reason to: a pull has failed, or a push would rely on them.
 
 use super::{Error, Inner, blobs::key};
-use crate::{
-    blobstore::{self, BlobStore, Key},
-    checksums::Check,
-    storage::{
-        integrity::{Damage, diagnose},
-        marker,
-    },
+use crate::storage::{
+    integrity::{Damage, diagnose},
+    marker,
 };
 use bytes::Bytes;
+use flotilla_blobstore::{self as blobstore, BlobStore, Key, checksums::Check};
 use flotilla_proto::{oci::Digest, wire::metadata as wire};
 use futures_util::TryStreamExt as _;
 use std::{ops::Range, sync::Arc, time::Duration};

@@ -2,7 +2,7 @@
 //! cut while they are read.
 
 use super::Error;
-use crate::metadata::{View, query::RepositoryId};
+use flotilla_metadata::{View, query::RepositoryId};
 use flotilla_proto::oci::{Digest, content::Kind};
 use serde::{
     Deserialize, Deserializer,

@@ -1,5 +1,6 @@
-use crate::{blobstore, metadata};
 use bytes::Bytes;
+use flotilla_blobstore as blobstore;
+use flotilla_metadata as metadata;
 use flotilla_proto::oci::{Digest, ManifestError, Reference, RepositoryName};
 use futures_util::stream::BoxStream;
 use uuid::Uuid;

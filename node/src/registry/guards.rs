@@ -8,14 +8,14 @@
 use super::{Error, Registry, quotas::is_copy_from_home};
 use crate::{
     auth::{Grant, Kind, Push},
-    metadata::{
-        self, View,
-        query::{Order, RepositoryId},
-        state::sites::{self, Fence, is_home},
-    },
     retention::Rules,
 };
 use bytes::Bytes;
+use flotilla_metadata::{
+    self as metadata, View,
+    query::{Order, RepositoryId},
+    state::sites::{self, Fence, is_home},
+};
 use flotilla_proto::{
     metadata::{
         TAGS_DELETED_MAX,

@@ -5,7 +5,7 @@
 //! more bytes follow after all, the first ones are read back from the store.
 
 use super::{Error, Registry, session::Session};
-use crate::blobstore::{
+use flotilla_blobstore::{
     ResumableHasher,
     buffers::{Buffer, Pool, Seat},
 };

@@ -1,11 +1,9 @@
 //! Reading, putting and deleting manifests. Their bytes are stored in the metadata, exactly as received.
 
 use super::{Deleted, Error, Registry, Served, guards::Effect, nesting, read::Read, uploads::new_id};
-use crate::{
-    auth::{Delete, Grant, Pull, Push},
-    metadata::{self, View, query::RepositoryId},
-};
+use crate::auth::{Delete, Grant, Pull, Push};
 use bytes::Bytes;
+use flotilla_metadata::{self as metadata, View, query::RepositoryId};
 use flotilla_proto::metadata::changes::{DeleteManifestOutcome, PutOutcome, TouchManifestOutcome};
 use flotilla_proto::metadata::{CONTENT_LEVEL, TAGS_DELETED_MAX};
 use flotilla_proto::oci::{self, Algorithm, Digest, Reference, RepositoryName, Tag, cosign};

@@ -19,8 +19,11 @@ use super::{
     session::{Received, Session},
     uploads::{id_bytes, new_id},
 };
-use crate::{auth::Grant, backoff::Backoff, blobstore::Key, clock::millis, metadata::View};
+use crate::auth::Grant;
 use bytes::Bytes;
+use flotilla_base::backoff::Backoff;
+use flotilla_blobstore::Key;
+use flotilla_metadata::{View, clock::millis};
 use flotilla_proto::{
     metadata::changes::MergeOutcome,
     oci::{Algorithm, Digest, RepositoryName},

@@ -1,7 +1,7 @@
 //! Pulls and reports of what is in the trash. They show that a removal was a mistake while it can still be undone.
 
 use crate::auth::{Grant, Pull};
-use crate::metadata::{MetadataStore, query::Removed};
+use flotilla_metadata::{MetadataStore, query::Removed};
 use flotilla_proto::oci::{Reference, RepositoryName};
 use flotilla_proto::wire::metadata::ActorKind;
 use parking_lot::Mutex;

@@ -63,14 +63,11 @@ pub(crate) use uploads::new_id;
 pub(crate) use uploads::{Chunk, Committed, Source, Upload};
 pub(crate) use write::Upstreams;
 
-use crate::{
-    blobcache::BlobCache,
-    blobstore::{BlobStore, buffers},
-    lifecycle::Lifecycle,
-    metadata::{self, MetadataStore, View},
-    retention,
-};
+use crate::retention;
 use commits::Commits;
+use flotilla_base::lifecycle::Lifecycle;
+use flotilla_blobstore::{BlobStore, blobcache::BlobCache, buffers};
+use flotilla_metadata::{self as metadata, MetadataStore, View};
 use merge::Merges;
 use missed::Misses;
 use pulls::PullTracker;

@@ -1,6 +1,6 @@
 //! The limit for indexes that list indexes. Deletes, purges and copies work through them level by level.
 
-use crate::metadata::{self, View, query::RepositoryId};
+use flotilla_metadata::{self as metadata, View, query::RepositoryId};
 use flotilla_proto::oci::{Digest, NESTING_MAX};
 use std::collections::BTreeSet;
 

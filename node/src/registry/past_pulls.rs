@@ -1,7 +1,7 @@
 //! The pulls that another registry has served for images that were copied here. Without them, retention would take an old image
 //! that is in use for one that nobody pulls.
 
-use crate::metadata::{Error, MetadataStore};
+use flotilla_metadata::{Error, MetadataStore};
 use flotilla_proto::{
     metadata::WORK_MAX,
     oci::{Digest, RepositoryName},

@@ -4,7 +4,7 @@
 
 use super::{Manifest, Registry};
 use crate::auth::{Caller, Grant, Policy, Pull};
-use crate::metadata::{Error, state::holds::platform_step_ms};
+use flotilla_metadata::{Error, state::holds::platform_step_ms};
 use flotilla_proto::{
     metadata::WORK_MAX,
     oci::{Digest, RepositoryName},

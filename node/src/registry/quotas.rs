@@ -1,14 +1,12 @@
 //! The refusals of quotas. Apply decides if a manifest fits (`guards`); uploads are refused here, as early as possible.
 
 use super::{Error, Registry};
-use crate::{
-    auth::{Grant, Kind, Push},
-    metadata::{
-        View,
-        state::sites::{applies_to, has_ended},
-    },
-};
+use crate::auth::{Grant, Kind, Push};
 use flotilla_client::words::{number, size};
+use flotilla_metadata::{
+    View,
+    state::sites::{applies_to, has_ended},
+};
 use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;
 use tokio::time::timeout;

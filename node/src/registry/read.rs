@@ -2,10 +2,8 @@
 //! has (`docs/adr/0008`).
 
 use super::{Error, Inner, Registry};
-use crate::{
-    auth::{Grant, Pull},
-    metadata::{self, View},
-};
+use crate::auth::{Grant, Pull};
+use flotilla_metadata::{self as metadata, View};
 use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -5,14 +5,9 @@ use super::{
     hashing::{HashPipeline, UploadHasher},
     session::{Received, Session},
 };
-use crate::{
-    blobcache::Copier,
-    blobstore::{Key, ObjectWriter},
-    checksums::Sums,
-    clock::millis,
-    metadata::Terms,
-};
 use bytes::Bytes;
+use flotilla_blobstore::{Key, ObjectWriter, blobcache::Copier, checksums::Sums};
+use flotilla_metadata::{Terms, clock::millis};
 use flotilla_proto::wire::metadata as wire;
 use futures_util::{StreamExt, stream};
 use std::{sync::atomic::Ordering, time::Duration};
@@ -162,11 +157,11 @@ mod tests {
     use super::*;
     use crate::{
         auth::{Caller, Policy},
-        blobstore::memory::Memory,
-        lifecycle::Lifecycle,
-        metadata::{Command, local::LocalStore},
         registry::{Chunk, Settings},
     };
+    use flotilla_base::lifecycle::Lifecycle;
+    use flotilla_blobstore::memory::Memory;
+    use flotilla_metadata::{Command, local::LocalStore};
     use flotilla_proto::oci::Algorithm;
     use std::{sync::Arc, time::Duration};
 

@@ -3,8 +3,7 @@
 
 use super::{Error, Registry, Served, read::Read};
 use crate::auth::{Grant, Pull};
-use crate::metadata::View;
-use crate::metadata::query::RepositoryId;
+use flotilla_metadata::{View, query::RepositoryId};
 use flotilla_proto::oci::{Digest, Manifest, attachment};
 use flotilla_proto::wire::metadata as wire;
 use prost::Message;

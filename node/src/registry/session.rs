@@ -1,10 +1,7 @@
 //! The recorded session of an upload, and a request body that was received for it.
 
 use super::hashing::UploadHasher;
-use crate::{
-    blobstore::{Key, ObjectWriter},
-    checksums::Sums,
-};
+use flotilla_blobstore::{Key, ObjectWriter, checksums::Sums};
 use flotilla_proto::{oci::Algorithm, wire::metadata as wire};
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,10 +1,8 @@
 //! Settings of the registry's operations.
 
 use super::{LayerUrls, Upstreams};
-use crate::{
-    blobcache::BlobCache,
-    config::{Config, Network},
-};
+use flotilla_base::config::{Config, Network};
+use flotilla_blobstore::blobcache::BlobCache;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 /// A signature rounds its start down to a whole second, so a very short-lived URL could expire before the client follows it.

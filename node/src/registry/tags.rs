@@ -3,7 +3,7 @@ use super::{
     Condition, Error, Page, Registry, Served, catalog::SHORT_MAX, guards::Effect, read::Read, uploads::new_id,
 };
 use crate::auth::{Delete, Grant, Pull, Push};
-use crate::metadata::{self, state::required_blobs};
+use flotilla_metadata::{self as metadata, state::required_blobs};
 use flotilla_proto::metadata::changes::{DeleteTagOutcome, PutOutcome};
 use flotilla_proto::oci::{Digest, Reference, Tag};
 use flotilla_proto::wire::metadata as wire;

@@ -2,7 +2,7 @@
 //! memory of a scan.
 
 use super::Error;
-use crate::limits::{Pass, Resource, TURNS};
+use flotilla_base::limits::{Pass, Resource, TURNS};
 use tokio::{
     runtime::{Builder, Runtime},
     sync::oneshot,

@@ -1,10 +1,8 @@
 //! Deletes and undeletes for people. Unlike those of `/v2/`, a delete takes effect at once, or says why it cannot.
 
 use super::{Error, Registry, guards::Effect};
-use crate::{
-    auth::{Delete, Grant},
-    metadata::View,
-};
+use crate::auth::{Delete, Grant};
+use flotilla_metadata::View;
 use flotilla_proto::{
     metadata::{
         TAGS_DELETED_MAX,

@@ -9,14 +9,10 @@ use super::{
     pushes::Use,
     session::{Received, Session},
 };
-use crate::{
-    auth::{Everything, Grant, Pull, Push},
-    blobstore::{Key, ObjectWriter},
-    checksums::Sums,
-    clock::millis,
-    metadata::RequestInfo,
-};
+use crate::auth::{Everything, Grant, Pull, Push};
 use bytes::Bytes;
+use flotilla_blobstore::{Key, ObjectWriter, checksums::Sums};
+use flotilla_metadata::{RequestInfo, clock::millis};
 use flotilla_proto::{
     metadata::changes::{CancelOutcome, ChunkOutcome, CommitOutcome, MountOutcome},
     oci::{Algorithm, Digest, RepositoryName},
@@ -440,7 +436,7 @@ impl Registry {
         }
     }
 
-    fn session_in(&self, view: &crate::metadata::View, grant: &Grant<Push>, id: Uuid) -> Result<SessionState, Error> {
+    fn session_in(&self, view: &flotilla_metadata::View, grant: &Grant<Push>, id: Uuid) -> Result<SessionState, Error> {
         let name = grant.repository();
         if let Some(record) = view.session(id.as_bytes())? {
             if record.repository != name.as_str() {

@@ -1,7 +1,7 @@
 //! A walk over the manifests of many repositories, in parts of a bounded size.
 
 use super::Error;
-use crate::metadata::{
+use flotilla_metadata::{
     View,
     query::{Order, RepositoryId},
 };

@@ -1,10 +1,8 @@
 //! The one way to write: the rules of the configuration that forbid a change, and the proposal of the change.
 
 use super::{Error, Registry};
-use crate::{
-    auth::{Grant, Kind, Right},
-    metadata::{RequestInfo, Terms},
-};
+use crate::auth::{Grant, Kind, Right};
+use flotilla_metadata::{RequestInfo, Terms};
 use flotilla_proto::{metadata::changes::Change, oci::RepositoryName};
 use std::fmt::Debug;
 
@@ -73,11 +71,11 @@ mod tests {
     use super::*;
     use crate::{
         auth::{Caller, Delete, Policy, Pull, Push},
-        blobstore::memory::Memory,
-        lifecycle::Lifecycle,
-        metadata::local::LocalStore,
         registry::Settings,
     };
+    use flotilla_base::lifecycle::Lifecycle;
+    use flotilla_blobstore::memory::Memory;
+    use flotilla_metadata::local::LocalStore;
     use flotilla_proto::oci::Algorithm;
     use std::sync::Arc;
 

@@ -6,10 +6,11 @@
 
 mod removals;
 
-use super::{link::Course, local::failed};
-use crate::{clock, replication::sites::access_hash};
+use super::{link::Course, local::failed, selection::Selection as _};
+use crate::replication::sites::access_hash;
 use bytes::Bytes;
 use flotilla_client::transfer::Error;
+use flotilla_metadata::clock;
 use flotilla_proto::metadata::{PREVIOUS_RELEASE, REVOCATION_LEVEL};
 use flotilla_proto::wire::{
     metadata as wire,

@@ -4,12 +4,9 @@ use super::{
     check::REPORT_LIFE,
     site::{Site, Way, is_site},
 };
-use crate::{
-    proxy::Proxy,
-    replication::sites::Sites,
-    workers::{Report, Scope, Worker},
-};
+use crate::{proxy::Proxy, replication::sites::Sites};
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Scope, Worker};
 use flotilla_client::{self as client, transfer::Error};
 use flotilla_proto::wire::{
     metadata as wire,

@@ -9,14 +9,13 @@
 use super::{
     link::{Course, End, Link, Pairings},
     local::failed,
+    selection::Selection as _,
     site::{decode, is_site},
 };
-use crate::{
-    clock::millis,
-    replication::sites::{is_label, pairing::settle},
-};
+use crate::replication::sites::{is_label, pairing::settle};
 use bytes::Bytes;
 use flotilla_client::transfer::Error;
+use flotilla_metadata::clock::millis;
 use flotilla_proto::{
     admin::running::IMAGES_MAX,
     oci::RepositoryName,

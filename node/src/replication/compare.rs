@@ -3,9 +3,10 @@
 use super::{
     decision::{Action, Case, Newer, subject_of},
     link::Place,
+    selection::Selection as _,
     sync::{Pair, digest_of},
 };
-use crate::config::ReplicationRule;
+use flotilla_base::config::ReplicationRule;
 use flotilla_client::transfer::Error;
 use flotilla_proto::{
     metadata::WORK_MAX,

@@ -9,7 +9,7 @@ use flotilla_proto::{
 };
 use std::collections::HashSet;
 
-pub(super) const SURPLUS: &str = crate::frozen_text::SURPLUS_TAG;
+pub(super) const SURPLUS: &str = flotilla_base::frozen_text::SURPLUS_TAG;
 pub(super) const SURPLUS_IMAGE: &str = "only the target has this image";
 pub(super) const SURPLUS_SIGNATURE: &str =
     "only the target has this signature or attachment; it may have been withdrawn";

@@ -8,10 +8,11 @@ use super::{
     compare::Differences,
     link::Metadata,
     local::failed,
+    selection::Selection as _,
     sync::{Facts, Outcome, Pair, digest_of},
 };
-use crate::clock;
 use flotilla_client::transfer::Error;
+use flotilla_metadata::clock;
 use flotilla_proto::{
     oci::{Digest, Reference},
     wire::metadata as wire,

@@ -8,6 +8,7 @@ use super::{
     decision::{Action, SURPLUS, SURPLUS_SIGNATURE, subject_of},
     link::{Course, Metadata, Place},
     local::{self, failed},
+    selection::Selection as _,
     sync::{Pair, digest_of},
     synced_tags::as_seen,
 };

@@ -1,11 +1,6 @@
 //! The pairings of this site for operators: its roles, and the commands that change them.
 
 use crate::{
-    clock,
-    metadata::{
-        self, View,
-        state::sites::{is_home, is_own},
-    },
     registry::Error,
     replication::sites::{
         Depth, Sites,
@@ -13,6 +8,10 @@ use crate::{
     },
 };
 use flotilla_client::words::duration;
+use flotilla_metadata::{
+    self as metadata, View, clock,
+    state::sites::{is_home, is_own},
+};
 use flotilla_proto::{
     admin::replication::{Site, SiteOrder, SteerSite, TAKEOVER_MS, TakeoverPlan},
     browse::Time,

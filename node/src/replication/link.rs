@@ -5,13 +5,16 @@ use super::{
     local::{Local, failed},
     site::{Site, Way},
 };
-use crate::{config::ReplicationRule, metadata::state::sites::is_home, proxy::client_for, replication::sites::Sites};
+use crate::replication::selection::Selection as _;
+use crate::{proxy::client_for, replication::sites::Sites};
+use flotilla_base::config::ReplicationRule;
 use flotilla_client::{
     self as client,
     http::Settings,
     registry::SITE,
     transfer::{Copier, Error, Remote, Route, Source as _, Target},
 };
+use flotilla_metadata::state::sites::is_home;
 use flotilla_proto::{
     metadata::WORK_MAX,
     oci::{Digest, Reference, RepositoryName, Tag, attachment::digest_in_referrers_tag},

@@ -3,11 +3,11 @@
 use super::Promotion;
 use crate::{
     auth::{Grant, Pull, Push},
-    metadata::{self, View},
     registry::{self, Chunk, NewManifest, Registry},
 };
 use async_trait::async_trait;
 use flotilla_client::transfer::{Document, Error, Feed, Head, Pieces, Source, Tagging, Target};
+use flotilla_metadata::{self as metadata, View};
 use flotilla_proto::oci::{Digest, Reference, RepositoryName};
 use flotilla_proto::wire::metadata::Replicated;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::ready, stream};

@@ -46,18 +46,18 @@ pub(crate) use report::differences;
 pub(crate) use report::{Metrics, describe, steer};
 pub(crate) use review::PairingReview;
 
-use crate::{
-    config::Config,
-    metadata::MetadataStore,
-    problems::kinds,
-    registry::Registry,
-    replication::sites::Sites,
-    workers::{Report, Supervisor, Worker},
-};
+use crate::{registry::Registry, replication::sites::Sites};
 use anyhow::Context as _;
 use async_trait::async_trait;
+use flotilla_base::{
+    config::Config,
+    problems::kinds,
+    workers::{Report, Supervisor, Worker},
+};
+use flotilla_metadata::MetadataStore;
 use flotilla_proto::wire::metadata as wire;
 use link::Link;
+use selection::Selection as _;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -90,7 +90,7 @@ impl Replication {
         let host = config.http.host.as_ref();
         let own_url = host.map(|host| format!("{}://{}{}", host.scheme, host.authority, host.path)).unwrap_or_default();
         let sites = Sites::new(registry.clone());
-        let open = |rule: &crate::config::ReplicationRule| {
+        let open = |rule: &flotilla_base::config::ReplicationRule| {
             Link::open(rule.clone(), sites.clone(), own_url.clone())
                 .map(Arc::new)
                 .with_context(|| format!("replication.rules: {}", rule.remote.name))

@@ -1,12 +1,9 @@
 //! The state of the rules for operators and for Prometheus, and their orders. Any node answers from the records.
 
 use super::job::Job;
-use crate::{
-    clock,
-    metadata::{self, MetadataStore, View},
-};
 use anyhow::bail;
 use flotilla_client::words::count;
+use flotilla_metadata::{self as metadata, MetadataStore, View, clock};
 use flotilla_proto::{
     admin::{
         Refused,

@@ -2,11 +2,11 @@
 
 use crate::{
     auth::Access,
-    metadata::state::sites::is_own,
     replication::sites::{Sites, permission},
-    workers::{Report, Worker},
 };
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker};
+use flotilla_metadata::state::sites::is_own;
 use flotilla_proto::wire::metadata as wire;
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;

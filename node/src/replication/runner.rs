@@ -16,17 +16,18 @@ use super::{
     link::{Course, Link},
     local,
     queue::{Attempt, Queue, TASKS_MAX},
+    selection::Selection as _,
     sync::Outcome,
-};
-use crate::{
-    config::ReplicationRule,
-    metadata::{self, MetadataStore, View},
-    workers::{Report, Worker},
 };
 use anyhow::ensure;
 use async_trait::async_trait;
 use checks::Checks;
+use flotilla_base::{
+    config::ReplicationRule,
+    workers::{Report, Worker},
+};
 use flotilla_client::transfer::Error;
+use flotilla_metadata::{self as metadata, MetadataStore, View};
 use flotilla_proto::{
     metadata::WORK_MAX,
     oci::{RepositoryName, cosign},

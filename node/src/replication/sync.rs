@@ -7,6 +7,7 @@
 use super::{
     decision::{Action, Case, Newer, subject_of},
     link::{Course, Metadata, Place},
+    selection::Selection as _,
     site::Site,
 };
 use async_trait::async_trait;

@@ -10,10 +10,11 @@ use super::{
     decision::{Newer, subject_of},
     link::Metadata,
     local::failed,
+    selection::Selection as _,
     sync::{Facts, Pair, digest_of},
 };
-use crate::metadata::View;
 use flotilla_client::transfer::Error;
+use flotilla_metadata::View;
 use flotilla_proto::{
     metadata::{CONTENT_LEVEL, HISTORY_MAX, WORK_MAX},
     oci::{Reference, RepositoryName, Tag},

@@ -5,20 +5,23 @@ use super::{
     link::{Course, End, Link, Pairings},
     sync::Outcome,
 };
+use crate::replication::selection::Selection as _;
 use crate::{
     auth::{Access, Grant},
-    blobstore::memory::Memory,
-    config::{self, ReplicationRule},
-    lifecycle::Lifecycle,
-    metadata::{
-        Command, MetadataStore as _,
-        local::LocalStore,
-        state::{MemoryTables, change_cluster, invariants},
-    },
     registry::{NewManifest, Registry, Settings},
     replication::sites::Sites,
 };
+use flotilla_base::{
+    config::{self, ReplicationRule},
+    lifecycle::Lifecycle,
+};
+use flotilla_blobstore::memory::Memory;
 use flotilla_client::registry::digest_of;
+use flotilla_metadata::{
+    Command, MetadataStore as _,
+    local::LocalStore,
+    state::{MemoryTables, change_cluster, invariants},
+};
 use flotilla_proto::{
     metadata::FEATURE_LEVEL,
     oci::{ManifestKind, Reference, RepositoryName, Tag},

@@ -3,14 +3,12 @@
 //! Harbor's API tells both. For other registries, versions are put into their order, and the time of every other tag is unknown.
 
 use super::{link::Metadata, local::failed, sync::Pair, untagged::required_api};
-use crate::{
-    clock,
-    registry::past_pulls::{self, Asked, PastPull},
-};
+use crate::registry::past_pulls::{self, Asked, PastPull};
 use flotilla_client::{
     harbor::{self, Artifact},
     transfer::Error,
 };
+use flotilla_metadata::clock;
 use flotilla_proto::{
     metadata::UNKNOWN_PUSH_TIME,
     oci::{Digest, Tag},

@@ -5,7 +5,7 @@ use super::{
     rank::{self, Images, Named, Rank},
     selection::Selection,
 };
-use crate::metadata::{
+use flotilla_metadata::{
     Error, View,
     query::{Order, Repository, RepositoryId},
     state::holds::{Hold, Holds, is_by_adoption},

@@ -7,13 +7,13 @@ use super::{
     reasons::{explain, time_at},
     takeover,
 };
-use crate::metadata::{
+use crate::warning::Warning;
+use flotilla_client::words::{count, size};
+use flotilla_metadata::{
     ByNamespace, Error, View,
     query::{Order, Repository, RepositoryId},
     state::holds::Hold,
 };
-use crate::warning::Warning;
-use flotilla_client::words::{count, size};
 use flotilla_proto::{
     admin::{
         keeping::{Removal, Removals},

@@ -34,7 +34,7 @@ pub(crate) mod worker;
 pub(crate) use decision::RetentionDecision;
 pub(crate) use reasons::runs_in;
 
-use crate::metadata::{
+use flotilla_metadata::{
     ByNamespace, Error, View,
     query::RepositoryId,
     state::{holds, paths, retention_may_run},

@@ -1,8 +1,8 @@
 //! Finds the tags that the retention rules of a namespace would remove, and that a rule of the policy keeps.
 
 use super::{RetentionDecision, Rules};
-use crate::metadata::{Error, View, query::Repository};
 use flotilla_client::words::count;
+use flotilla_metadata::{Error, View, query::Repository};
 use std::collections::{BTreeMap, HashMap};
 
 pub(super) struct Overridden {

@@ -1,7 +1,7 @@
 //! Warnings about single patterns that match nothing. Such a pattern is valid, but in `except` or `immutable` it protects nothing.
 //! The usual causes are a regular expression, like `v.*` for `v*`, and a bare namespace, like `pay` for `pay/**`.
 
-use crate::metadata::{Error, View, query::Order};
+use flotilla_metadata::{Error, View, query::Order};
 use flotilla_proto::{pattern::matches_with_classes, wire::metadata as wire};
 use std::collections::BTreeSet;
 

@@ -15,13 +15,13 @@
 //! A replication rule follows later pulls at Harbor, but ignores those of the first ten minutes unless its `useragent`
 //! hides its own reads. No period starts before this cluster did; plans show earlier pulls at that start.
 
-use crate::metadata::{
+use bytes::Bytes;
+use flotilla_client::words::count;
+use flotilla_metadata::{
     Error, View,
     query::RepositoryId,
     state::holds::{Holds, is_by_adoption},
 };
-use bytes::Bytes;
-use flotilla_client::words::count;
 use flotilla_proto::{oci::Digest, wire::metadata as wire};
 use std::{
     cmp::Reverse,

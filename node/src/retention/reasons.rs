@@ -1,10 +1,12 @@
 //! Why a tag or an image stays, in words, for `why` and the page.
 
 use super::{RetentionDecision, Rules, names, rank::Rank};
-use crate::clock;
-use crate::metadata::state::holds::{Hold, Holds};
-use crate::metadata::{Error, View, query::Repository};
 use flotilla_client::words::duration;
+use flotilla_metadata::{
+    Error, View, clock,
+    query::Repository,
+    state::holds::{Hold, Holds},
+};
 use flotilla_proto::browse::{Kept, Time};
 use flotilla_proto::oci::{Digest, Reference, RepositoryName};
 use flotilla_proto::wire::metadata::manifest::Waits;

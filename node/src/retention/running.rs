@@ -7,11 +7,11 @@
 
 use crate::{
     auth::{Grant, Scope},
-    config::DOCKER_HUB,
-    metadata::{View, state::keys::Table},
     registry::{Error, Registry, missed::image_name},
 };
+use flotilla_base::config::DOCKER_HUB;
 use flotilla_client::words::{count, duration};
+use flotilla_metadata::{View, state::keys::Table};
 use flotilla_proto::{
     admin::running::{Accepted, IMAGES_MAX, Report, SOURCES_MAX},
     metadata::{HOUR_MS, WORK_MAX},
@@ -91,7 +91,7 @@ pub(crate) fn is_silent(source: &wire::RunningSource, mono: u64) -> bool {
 }
 
 /// One sentence for each silent source.
-pub(crate) fn silent_sources(view: &View) -> Result<Vec<String>, crate::metadata::Error> {
+pub(crate) fn silent_sources(view: &View) -> Result<Vec<String>, flotilla_metadata::Error> {
     let mono = view.mono()?;
     let silent = view.running_sources()?.into_iter().filter(|(_, source)| is_silent(source, mono));
     let describe = |(name, source): (String, wire::RunningSource)| {

@@ -1,7 +1,7 @@
 //! What a replica would remove if its home no longer kept it.
 
 use super::{RetentionDecision, Rules};
-use crate::metadata::{Error, View, query::Repository, state::holds::Hold};
+use flotilla_metadata::{Error, View, query::Repository, state::holds::Hold};
 use flotilla_proto::admin::replication::TakeoverPlan;
 
 /// Number of names in a plan.

@@ -12,12 +12,12 @@
 mod tests;
 
 use crate::{
-    metadata::{self, View},
     registry::{Registry, workers::pulls::LastPulls},
     retention::{RetentionDecision, room_for_events},
-    workers::{Report, Worker, pace::Pace},
 };
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker, pace::Pace};
+use flotilla_metadata::{self as metadata, View};
 use flotilla_proto::wire::metadata as wire;
 use std::{
     collections::{BTreeSet, HashMap},

@@ -8,15 +8,15 @@ use crate::{
         lineage::{self, Lineage, Parent},
         read::{self, Archive},
     },
-    blobstore::BlobStore,
     fencing::{call::Caller, ensure_silent},
-    metadata::{MetadataStore as _, View},
     storage::{
         marker::{Claim, Marker, Role, ensure_ours},
         roles::Pair,
     },
 };
 use anyhow::{bail, ensure};
+use flotilla_blobstore::BlobStore;
+use flotilla_metadata::{MetadataStore as _, View};
 use tracing::{info, warn};
 
 /// Time by which that archive may be ahead of the one in the first store when a cluster fails.

@@ -4,14 +4,14 @@
 use super::SecondaryStore;
 use crate::{
     backup::write,
-    blobstore::{BlobStore, Key},
-    metadata::MetadataStore as _,
     storage::{
         marker::{Marker, Role, Unchecked},
         roles::Pair,
     },
 };
 use anyhow::{Context as _, bail, ensure};
+use flotilla_blobstore::{BlobStore, Key};
+use flotilla_metadata::MetadataStore as _;
 use flotilla_proto::{
     admin::{Refused, stores::StoreChange},
     wire::{

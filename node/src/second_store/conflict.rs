@@ -7,14 +7,12 @@
 //! until an operator's command writes a new marker.
 
 use super::SecondaryStore;
-use crate::{
-    problems::Finding,
-    storage::{
-        marker::{Marker, Unchecked},
-        monitor::Found,
-    },
+use crate::storage::{
+    marker::{Marker, Unchecked},
+    monitor::Found,
 };
 use anyhow::Context as _;
+use flotilla_base::problems::Finding;
 use flotilla_proto::admin::Remedy;
 use tracing::error;
 

@@ -17,14 +17,14 @@ use crate::{
         log::{LogReader, index},
         read,
     },
-    metadata::{MetadataStore as _, View},
-    rate::Rate,
     storage::repair::{
         Losses, run_all,
         transfer::{self, COPIES, Copied},
     },
 };
 use bytes::Bytes;
+use flotilla_base::rate::Rate;
+use flotilla_metadata::{MetadataStore as _, View};
 use flotilla_proto::{
     metadata::SEGMENTS_MAX,
     wire::{

@@ -14,13 +14,12 @@ use crate::{
         read::{self, Archive},
         write,
     },
-    blobstore::{BlobStore, Key},
-    clock::millis,
     gc::collects,
-    metadata::{MetadataStore as _, View},
     storage::{marker::ensure_ours, task::retry},
 };
 use anyhow::{Context as _, ensure};
+use flotilla_blobstore::{BlobStore, Key};
+use flotilla_metadata::{MetadataStore as _, View, clock::millis};
 use flotilla_proto::{metadata::OLD_TREE, wire::metadata as wire};
 use prost::Message as _;
 use std::{convert::Infallible, future::pending, time::Duration};

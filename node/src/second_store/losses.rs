@@ -12,16 +12,16 @@
 use super::{SecondaryStore, copier::named_objects, repair::Results};
 use crate::{
     backup::{log::index, read},
-    blobstore::Key,
-    metadata::MetadataStore as _,
     storage::repair::{
         comparison::Comparison,
         run_all,
         transfer::{COPIES, key_of},
     },
-    workers::{Report, Scope, Worker},
 };
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Scope, Worker};
+use flotilla_blobstore::Key;
+use flotilla_metadata::MetadataStore as _;
 use flotilla_proto::wire::metadata::Segment;
 use futures_util::TryStreamExt as _;
 use std::{

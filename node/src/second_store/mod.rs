@@ -47,11 +47,8 @@ pub(crate) use scheduled_purges::ScheduledPurges;
 
 use crate::{
     backup::{Archiver, format::Place, history::OtherHistory},
-    config::{self, Config},
     degraded::Outage,
     fencing::kind_of,
-    metadata::MetadataStore,
-    raft::RaftStore,
     storage::{
         marker::{Kind, ensure_ours},
         monitor::{Monitors, place_of},
@@ -61,7 +58,10 @@ use crate::{
     },
 };
 use anyhow::{Context as _, ensure};
+use flotilla_base::config::{self, Config};
+use flotilla_metadata::MetadataStore;
 use flotilla_proto::wire::metadata::{self as wire, steer_stores::Step};
+use flotilla_raft::RaftStore;
 use metrics::Metrics;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;

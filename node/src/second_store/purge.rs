@@ -4,9 +4,7 @@
 use super::SecondaryStore;
 use crate::{
     backup::read::Archive,
-    blobstore::{BlobStore, Key},
     gc::collects,
-    metadata::{MetadataStore as _, View},
     storage::{
         marker::{Marker, ensure_ours},
         repair::{run_all, transfer::COPIES},
@@ -14,6 +12,8 @@ use crate::{
     },
 };
 use anyhow::{Context as _, Result, ensure};
+use flotilla_blobstore::{BlobStore, Key};
+use flotilla_metadata::{MetadataStore as _, View};
 use flotilla_proto::{
     admin::Refused,
     metadata::WORK_MAX,

@@ -5,23 +5,21 @@
 //! only needs the second.
 
 use super::SecondaryStore;
-use crate::{
-    blobstore::{BlobStore, Key},
-    metadata::{MetadataStore as _, query::LiveObject},
-    storage::{
-        marker::{Marker, Role, Unchecked},
-        repair::{
-            Losses,
-            comparison::Comparison,
-            transfer::{COPIES, key_of},
-        },
-        roles::marker_of,
-        task::retry,
+use crate::storage::{
+    marker::{Marker, Role, Unchecked},
+    repair::{
+        Losses,
+        comparison::Comparison,
+        transfer::{COPIES, key_of},
     },
-    workers::{Report, Scope, Worker},
+    roles::marker_of,
+    task::retry,
 };
 use anyhow::Context as _;
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Scope, Worker};
+use flotilla_blobstore::{BlobStore, Key};
+use flotilla_metadata::{MetadataStore as _, query::LiveObject};
 use futures_util::{StreamExt as _, stream};
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;

@@ -4,16 +4,13 @@
 //! admins. So the delay comes from the configuration file, which no login can change, and `status` reports the purge meanwhile.
 
 use super::SecondaryStore;
-use crate::{
-    clock::millis,
-    gc::collects,
-    metadata::{MetadataStore, View, query::ScheduledPurge},
-    workers::{Report, Worker},
-};
+use crate::gc::collects;
 use anyhow::Result;
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_base::workers::{Report, Worker};
 use flotilla_client::{text::visible, words};
+use flotilla_metadata::{MetadataStore, View, clock::millis, query::ScheduledPurge};
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -4,8 +4,6 @@
 use super::{SecondaryStore, backlog::Backlog, claim::Claimed, copier::Copier, upkeep};
 use crate::{
     backup::{self, Archiver, Destination, Held},
-    config,
-    metadata::MetadataStore as _,
     storage::{
         marker::{Claim, Marker, Role, Unchecked},
         roles::Pair,
@@ -13,6 +11,8 @@ use crate::{
     },
 };
 use anyhow::{Context as _, bail, ensure};
+use flotilla_base::config;
+use flotilla_metadata::MetadataStore as _;
 use flotilla_proto::wire::metadata::{self as wire, steer_stores::Step};
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::{

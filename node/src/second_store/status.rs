@@ -6,9 +6,6 @@ use crate::{
         Lag, log,
         read::{Archive, Point, Snapshot},
     },
-    clock::millis,
-    metadata::MetadataStore as _,
-    problems::kinds,
     storage::{
         marker::{Marker, Unchecked},
         roles::Pair,
@@ -16,7 +13,9 @@ use crate::{
     },
 };
 use anyhow::{Context as _, ensure};
+use flotilla_base::problems::kinds;
 use flotilla_client::words;
+use flotilla_metadata::{MetadataStore as _, clock::millis};
 use flotilla_proto::admin::{
     Moment,
     stores::{SecondStore, Stores},

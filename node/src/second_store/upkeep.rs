@@ -5,16 +5,13 @@ use super::{
     expiry,
     session::Session,
 };
-use crate::{
-    blobstore::Key,
-    config,
-    metadata::{MetadataStore as _, View, query::LiveObject},
-    rate::Rate,
-    storage::{
-        repair::{Losses, comparison::Comparison, run_all, transfer},
-        task::retry,
-    },
+use crate::storage::{
+    repair::{Losses, comparison::Comparison, run_all, transfer},
+    task::retry,
 };
+use flotilla_base::{config, rate::Rate};
+use flotilla_blobstore::Key;
+use flotilla_metadata::{MetadataStore as _, View, query::LiveObject};
 use std::{
     convert::Infallible,
     sync::atomic::{AtomicU64, Ordering},

@@ -7,9 +7,7 @@ use crate::{
         check, log,
         read::{Archive, Point},
     },
-    blobstore::BlobStore,
     gc::verify::Backups,
-    rate::Rate,
     storage::{
         marker::{Claim, Marker, ensure_ours},
         repair::transfer::{self, Copied},
@@ -17,6 +15,8 @@ use crate::{
 };
 use anyhow::Context as _;
 use async_trait::async_trait;
+use flotilla_base::rate::Rate;
+use flotilla_blobstore::BlobStore;
 use flotilla_proto::wire::metadata::Segment;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};

@@ -1,29 +1,28 @@
 //! Creates authentication and access rules from the configuration.
 
 use super::Node;
-use crate::{
-    auth::{
-        Access, BlockTickets, Htpasswd, PasswordFile, Passwords, People, Policy, Realm, Signer, Tickets, Tokens,
-        Workloads,
-        sso::Round,
-        token::{
-            External,
-            own::{self, Issuer},
-        },
-        workers::{
-            credentials::{self, Credentials},
-            robot_uses::{self, RobotUses},
-            sso,
-            token_keys::{self, TokenKeys},
-        },
+use crate::auth::{
+    Access, BlockTickets, Htpasswd, PasswordFile, Passwords, People, Policy, Realm, Signer, Tickets, Tokens, Workloads,
+    sso::Round,
+    token::{
+        External,
+        own::{self, Issuer},
     },
+    workers::{
+        credentials::{self, Credentials},
+        robot_uses::{self, RobotUses},
+        sso,
+        token_keys::{self, TokenKeys},
+    },
+};
+use anyhow::Context;
+use flotilla_base::{
     config::{self, Config, TokenAuth},
     files::{self, Refusal},
     lifecycle::Lifecycle,
     problems::kinds,
     workers::Worker as _,
 };
-use anyhow::Context;
 use std::{sync::Arc, time::Duration};
 
 /// Service name in the tokens that the cluster issues.

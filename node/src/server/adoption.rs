@@ -4,10 +4,10 @@ use super::{Node, readiness};
 use crate::{
     adopt::{self, Adopter, CollectorGuard},
     fencing::establish,
-    lifecycle::Readiness,
-    metadata::MetadataStore,
 };
+use flotilla_base::lifecycle::Readiness;
 use flotilla_client::words::count;
+use flotilla_metadata::MetadataStore;
 use flotilla_proto::{
     metadata::OLD_TREE,
     wire::metadata::{SteerAdoption, steer_adoption::Step},

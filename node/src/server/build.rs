@@ -4,24 +4,26 @@ use super::{Node, is_new_store, open::Opened, remotes::Opener};
 use crate::{
     admin::storage::StorageSurvey,
     auth::Access,
-    blobcache::{self, BlobCache},
-    config::{Config, Limits, Reloadable},
     degraded::Outage,
     fencing::{Ownership, establish},
     health::Health,
     http,
-    lifecycle::{Lifecycle, Readiness},
-    limits::{self, Admission},
     proxy::CurrentNames,
-    raft::{
-        self, RaftStore,
-        offline::{Aside, Origin},
-    },
     registry::{Registry, Settings},
     second_store::SecondaryStore,
-    workers::Supervisor,
 };
 use anyhow::Context as _;
+use flotilla_base::{
+    config::{Config, Limits, Reloadable},
+    lifecycle::{Lifecycle, Readiness},
+    limits::{self, Admission},
+    workers::Supervisor,
+};
+use flotilla_blobstore::blobcache::{self, BlobCache};
+use flotilla_raft::{
+    self as raft, RaftStore,
+    offline::{Aside, Origin},
+};
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry as MetricsRegistry;
 use std::sync::Arc;

@@ -1,11 +1,9 @@
 //! Binds ports early, so that a conflict is reported at once, and listens on them late, so that load balancers see a closed port
 //! until the node can serve.
 
-use crate::{
-    config::{self, address::to_bind},
-    http,
-};
+use crate::http;
 use anyhow::{Context, bail};
+use flotilla_base::config::{self, address::to_bind};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, socket_with};
 use std::{
     fs, io,

@@ -5,11 +5,11 @@ use crate::{
     admin,
     auth::{People, Workloads},
     health::Health,
-    lifecycle::Readiness,
-    metadata::MetadataStore as _,
-    raft::RaftStore,
     replication,
 };
+use flotilla_base::lifecycle::Readiness;
+use flotilla_metadata::MetadataStore as _;
+use flotilla_raft::RaftStore;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},

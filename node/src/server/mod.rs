@@ -31,31 +31,33 @@ mod workers;
 
 use crate::{
     admin::{self, storage::StorageSurvey},
-    audit::Audit,
     auth::Access,
     backup::{self, Archiver},
-    blobstore::BlobStore,
-    config::{Config, Reloadable},
     degraded::Outage,
     fencing::Ownership,
     gc::{self, settings::Delays},
     health::Health,
     http,
-    lifecycle::{Lifecycle, Readiness},
-    limits::Admission,
     proxy::CurrentNames,
-    raft::RaftStore,
     registry::Registry,
     second_store::SecondaryStore,
     storage::roles::Stores,
-    telemetry,
     webhooks::{
         RegistryUrl,
         namespace::{Dispatcher, Sender},
         settings::EventSettings,
     },
+};
+use flotilla_base::{
+    audit::Audit,
+    config::{Config, Reloadable},
+    lifecycle::{Lifecycle, Readiness},
+    limits::Admission,
+    telemetry,
     workers::{Supervisor, settings::Replicated},
 };
+use flotilla_blobstore::BlobStore;
+use flotilla_raft::RaftStore;
 use open::Opened;
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry as MetricsRegistry};

@@ -5,19 +5,21 @@ mod volume;
 use super::{access, listen};
 use crate::{
     acme::Served,
-    audit::Audit,
     auth::Access,
-    blobstore::{self, BlobStore},
-    config::{Config, Driver, HttpTls, LetsEncrypt, ServerCertificate},
     fencing::establish,
-    files::Refusal,
     health,
     http::{AccessLog, connection::tls},
-    lifecycle::Lifecycle,
-    raft,
     storage::{monitor::Monitors, roles::Stores},
 };
 use anyhow::Context;
+use flotilla_base::{
+    audit::Audit,
+    config::{Config, Driver, HttpTls, LetsEncrypt, ServerCertificate},
+    files::Refusal,
+    lifecycle::Lifecycle,
+};
+use flotilla_blobstore::{self as blobstore, BlobStore};
+use flotilla_raft as raft;
 use prometheus_client::registry::Registry;
 use std::{fs, sync::Arc};
 use tokio::net::TcpSocket;
@@ -135,8 +137,8 @@ pub(super) fn open_tls(tls: HttpTls, lifecycle: &Lifecycle, registry: &mut Regis
         ServerCertificate::Files { .. } => None,
     };
 
-    let reloader = tls::Reloader::open(tls, served, metrics).context("http.tls")?;
-    let opened = PublicTls { acceptor: reloader.acceptor(), ordered, refusal: reloader.refusal() };
+    let reloader = tls::load(tls, served, metrics).context("http.tls")?;
+    let opened = PublicTls { acceptor: tls::Acceptor::new(&reloader), ordered, refusal: reloader.refusal() };
     lifecycle.spawn(reloader.run(lifecycle.draining().clone()));
     Ok(opened)
 }

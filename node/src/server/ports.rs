@@ -9,9 +9,9 @@ use crate::{
     admin::{self, Operators},
     gc::verify::Verifier,
     http::{self, connection::server},
-    lifecycle::Lifecycle,
 };
 use anyhow::Context;
+use flotilla_base::lifecycle::Lifecycle;
 use flotilla_client::admin::SOCKET;
 use flotilla_proto::admin::addresses::Addresses;
 use prometheus_client::registry::Registry as MetricsRegistry;

@@ -6,11 +6,11 @@ use super::Node;
 use crate::{
     adopt,
     degraded::{QUIET, Verdict},
-    lifecycle::Readiness,
-    metadata::MetadataStore as _,
-    raft::{FRESH, Health, RaftStore},
 };
+use flotilla_base::lifecycle::Readiness;
+use flotilla_metadata::MetadataStore as _;
 use flotilla_proto::metadata::MINIMUM_LEVEL;
+use flotilla_raft::{FRESH, Health, RaftStore};
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 

@@ -4,15 +4,14 @@ use super::{
     Node,
     remotes::{Remotes, password_files},
 };
-use crate::{
-    admin::Operators,
+use crate::{admin::Operators, proxy};
+use flotilla_base::{
     config::{Config, Reloadable, Reloaded},
     files::{self, Contents, Refusal},
-    metadata::MetadataStore as _,
     problems::kinds,
-    proxy,
 };
 use flotilla_client::text::FILE_BYTES_MAX;
+use flotilla_metadata::MetadataStore as _;
 use parking_lot::Mutex;
 use std::{convert::Infallible, sync::Arc};
 use tokio::{task::spawn_blocking, time::sleep};

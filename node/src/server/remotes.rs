@@ -4,20 +4,22 @@
 use super::Node;
 use crate::{
     admin::{Operators, purge::with_purge_answers},
-    config::{Config, Login, Upstream},
-    files::{Contents, Fingerprint},
-    lifecycle::Lifecycle,
     proxy::{self, Proxy},
-    raft::RaftStore,
     registry::{Registry, workers::pulls::LastPulls},
     replication::{CacheUse, Replication},
     webhooks::{self, Pulls, Webhooks, settings::EventSettings},
+};
+use flotilla_base::{
+    config::{Config, Login, Upstream},
+    files::{Contents, Fingerprint},
+    lifecycle::Lifecycle,
     workers::{
         Supervisor,
         settings::{self, Replicated},
     },
 };
 use flotilla_client::text::FILE_BYTES_MAX;
+use flotilla_raft::RaftStore;
 use prometheus_client::registry::Registry as MetricsRegistry;
 use std::{path::PathBuf, sync::Arc};
 use tracing::info;

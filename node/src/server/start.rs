@@ -4,13 +4,12 @@ use super::{Node, is_new_store, readiness};
 use crate::{
     fencing::establish,
     gc::settings::Delays,
-    lifecycle::Readiness,
-    metadata::MetadataStore as _,
     proxy,
     replication::{self, sites::Sites},
     webhooks::settings::EventSettings,
-    workers::settings::Replicated,
 };
+use flotilla_base::{lifecycle::Readiness, workers::settings::Replicated};
+use flotilla_metadata::MetadataStore as _;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;

@@ -4,17 +4,19 @@
 
 use super::{listen, metrics::ReadinessMetrics, open::open_tls, publish_readiness, stop};
 use crate::{
-    blobcache::{self, BlobCache},
-    config::{self, Config},
     health::Health,
     http::{self, connection::server},
-    lifecycle::{Lifecycle, Readiness},
-    limits::{self, Admission},
-    raft,
     stateless::StatelessNode,
-    telemetry,
 };
 use anyhow::Context as _;
+use flotilla_base::{
+    config::{self, Config},
+    lifecycle::{Lifecycle, Readiness},
+    limits::{self, Admission},
+    telemetry,
+};
+use flotilla_blobstore::blobcache::{self, BlobCache};
+use flotilla_raft as raft;
 use std::sync::Arc;
 use tokio::{
     sync::watch,

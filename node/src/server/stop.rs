@@ -1,8 +1,8 @@
 //! The steps in which a node stops.
 
 use super::Node;
-use crate::{
-    backup::Archiver,
+use crate::backup::Archiver;
+use flotilla_base::{
     lifecycle::{Lifecycle, Readiness},
     workers::Worker as _,
 };

@@ -3,7 +3,7 @@
 mod metrics_page;
 
 use super::run;
-use crate::{config, lifecycle::Lifecycle};
+use flotilla_base::{config, lifecycle::Lifecycle};
 use std::{net::SocketAddr, path::Path, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

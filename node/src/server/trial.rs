@@ -1,11 +1,9 @@
 //! Tries the blob store at the start, so that the operator learns of a wrong permission or setting before a client does.
 
 use super::Node;
-use crate::{
-    backup::format::Place,
-    blobstore::{self, Key},
-    telemetry::Throttle,
-};
+use crate::backup::format::Place;
+use flotilla_base::telemetry::Throttle;
+use flotilla_blobstore::{self as blobstore, Key};
 use std::{convert::Infallible, time::Duration};
 use tokio::{
     sync::oneshot,

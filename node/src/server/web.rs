@@ -5,9 +5,9 @@ use crate::{
     admin::{Desk, Operators},
     auth::Logins,
     browse::Browser,
-    config::{Config, Served},
     http,
 };
+use flotilla_base::config::{Config, Served};
 use std::sync::Arc;
 
 impl Node {

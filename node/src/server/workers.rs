@@ -7,11 +7,7 @@ use crate::{
         purge::{LayerRelease, ReleaseWorker},
         storage::StorageRefresh,
     },
-    audit::worker::{self, AuditMarks},
-    blobcache::worker::CacheCleanup,
-    config::Gc,
     gc::{self, Share, ShareOf, settings::Delays},
-    raft::{RaftStore, Shrink},
     registry::workers::{
         blocked_images::{self, Blocks},
         merge::BlobMerger,
@@ -20,8 +16,14 @@ use crate::{
     replication::{PairingReview, sites::Sites},
     retention::worker::Retention,
     second_store::{FindLosses, RepairObjects, ScheduledPurges},
+};
+use flotilla_base::{
+    audit::worker::{self, AuditMarks},
+    config::Gc,
     workers::settings::{self, Replicated},
 };
+use flotilla_blobstore::blobcache::worker::CacheCleanup;
+use flotilla_raft::{RaftStore, Shrink};
 use std::{sync::Arc, time::Duration};
 
 /// Time between two passes of the worker that ends expired sessions.

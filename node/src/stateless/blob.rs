@@ -7,11 +7,8 @@ use super::{
     protocol::{BlocksTarget, OFFER, Offer, Part, STATELESS, Wants, ticket_header},
     verify::RunningCheck,
 };
-use crate::{
-    blobcache,
-    blobstore::{self, ByteStream},
-};
 use bytes::Bytes;
+use flotilla_blobstore::{self as blobstore, ByteStream, blobcache};
 use flotilla_proto::oci::Hasher;
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, header};

@@ -1,8 +1,8 @@
 //! The body of a block between two servers: its bytes, and then their CRC-32C. With the checksum at the end, the sender need not
 //! hold the whole block. It finds accidents on the way; `verify` finds forgeries.
 
-use crate::blobstore::ByteStream;
 use bytes::Bytes;
+use flotilla_blobstore::ByteStream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 /// Size of the checksum in bytes.

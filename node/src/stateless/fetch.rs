@@ -17,14 +17,14 @@ use super::{
     server::{Server, content_length, unless_stalled},
     tree::BlockName,
 };
-use crate::{
-    blobcache::{Admitted, RemoteBlocks},
-    blobstore,
-    checksums::BLOCK,
-    telemetry::spans,
-};
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_base::telemetry::spans;
+use flotilla_blobstore::{
+    self as blobstore,
+    blobcache::{Admitted, RemoteBlocks},
+    checksums::BLOCK,
+};
 use flotilla_client::http::{Body, Reply};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};

@@ -7,8 +7,8 @@ use super::{
     protocol::{BLOCKS_PATH, OFFER, REPORT, STATELESS, Wants},
     server::{GONE_AFTER, Health, PROBE_INTERVAL, Server, content_length, unless_stalled},
 };
-use crate::{config::Host, telemetry::spans};
 use bytes::Bytes;
+use flotilla_base::{config::Host, telemetry::spans};
 use flotilla_client::http::{Body, Client, Reply};
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};

@@ -39,11 +39,12 @@ pub(crate) use relay::{Relayed, RelayedBody};
 pub(crate) use removals::{REMOVALS_PARAMETER, removals_page};
 pub(crate) use tree::BlockName;
 
-use crate::{blobcache::BlobCache, config, lifecycle::Lifecycle, telemetry::Throttle};
 use anyhow::Context as _;
 use avoidance::Avoidance;
 use congestion::Congestion;
 use fleet::NodeReport;
+use flotilla_base::{config, lifecycle::Lifecycle, telemetry::Throttle};
+use flotilla_blobstore::blobcache::BlobCache;
 use flotilla_client::{
     http::{Client, Settings},
     text,

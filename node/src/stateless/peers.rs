@@ -9,11 +9,11 @@ use super::{
     server::{Health, PROBE_INTERVAL, Server},
     tree::{BlockName, Tree},
 };
-use crate::{
+use anyhow::Context as _;
+use flotilla_base::{
     config::{self, Host, address},
     telemetry::Throttle,
 };
-use anyhow::Context as _;
 use flotilla_client::http::Client;
 use futures_util::{StreamExt as _, future::join_all, stream};
 use http::{HeaderMap, HeaderValue};

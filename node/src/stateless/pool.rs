@@ -1,7 +1,7 @@
 //! The servers that a setting names. Each of its names may have many addresses, and they change.
 
 use super::server::Server;
-use crate::config::Host;
+use flotilla_base::config::Host;
 use flotilla_client::http::{host_of, port_of};
 use futures_util::future::join_all;
 use http::Uri;

@@ -9,7 +9,7 @@
 //! If the blob of a valid ticket is gone, the answer is 410. After a 404, the node asks another server.
 
 use super::tree::BlockName;
-use crate::checksums::BLOCK;
+use flotilla_blobstore::checksums::BLOCK;
 use flotilla_proto::oci::{Digest, RepositoryName};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};

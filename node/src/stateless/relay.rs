@@ -16,11 +16,9 @@ use super::{
     protocol::{OFFER, Offer, STATELESS, Wants, range_header, value_in},
     server::Server,
 };
-use crate::{
-    blobstore::{self, ByteStream},
-    limits::FREE_BYTES_MAX,
-};
 use bytes::Bytes;
+use flotilla_base::limits::FREE_BYTES_MAX;
+use flotilla_blobstore::{self as blobstore, ByteStream};
 use flotilla_client::http::Reply;
 use flotilla_proto::oci::{Digest, Hasher};
 use futures_util::{StreamExt as _, stream};

@@ -8,15 +8,12 @@ use super::{
     protocol::Sharing,
     server::{PROBE_INTERVAL, Server},
 };
-use crate::{
-    blobcache::RemovedObjects,
-    checksums::BLOCK,
-    metadata::{
-        self, View,
-        query::{RemovalCursor, Removals},
-    },
-};
+use flotilla_blobstore::{blobcache::RemovedObjects, checksums::BLOCK};
 use flotilla_client::http::Body;
+use flotilla_metadata::{
+    self as metadata, View,
+    query::{RemovalCursor, Removals},
+};
 use http::{HeaderMap, Method};
 use serde::{Deserialize, Serialize};
 use std::{convert::Infallible, time::Duration};

@@ -11,12 +11,10 @@
 //! An object is damaged if it is missing, truncated or has a wrong checksum, or if reads keep failing (status 500, a
 //! truncated body, a disk error) while a new 128 KiB test object can be written and read.
 
-use crate::{
-    blobstore::{BlobStore, Error, Key},
-    storage::marker::{Marker, proof_key},
-};
+use crate::storage::marker::{Marker, proof_key};
 use anyhow::Context as _;
 use bytes::Bytes;
+use flotilla_blobstore::{BlobStore, Error, Key};
 use futures_util::TryStreamExt as _;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -95,7 +93,7 @@ async fn try_canary(store: &dyn BlobStore) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::blobstore::{contract, memory::Memory};
+    use flotilla_blobstore::{memory::Memory, testing};
     use flotilla_proto::wire::metadata as wire;
 
     async fn store_with_object() -> (Memory, Key) {
@@ -103,7 +101,7 @@ mod tests {
         let record = wire::Store { cluster_id: "c".into(), incarnation: "i".into(), ..wire::Store::default() };
         let key = proof_key(&record, 1).unwrap();
         Marker::from(record).write(&store).await.unwrap();
-        contract::put(&store, &key, b"layer").await;
+        testing::put(&store, &key, b"layer").await;
         (store, key)
     }
 

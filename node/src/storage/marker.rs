@@ -1,11 +1,9 @@
 //! The marker `flotilla.json` in the root of a store. It names the cluster that owns the store (`fencing`).
 
-use crate::{
-    blobstore::{BlobStore, Key},
-    metadata::{MetadataStore, View},
-};
 use anyhow::Context;
 use bytes::Bytes;
+use flotilla_blobstore::{BlobStore, Key};
+use flotilla_metadata::{MetadataStore, View};
 use flotilla_proto::wire::metadata as wire;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

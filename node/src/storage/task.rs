@@ -3,7 +3,8 @@
 //! The supervisor of `workers` does not fit these tasks: they wait for events instead of an interval, and some must run before
 //! the node is ready and while it stops. Both keep their failures, and get their backoff, in a [`Record`].
 
-use crate::{problems::Record, raft::RaftStore};
+use flotilla_base::problems::Record;
+use flotilla_raft::RaftStore;
 use prometheus_client::metrics::counter::Counter;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -11,8 +11,8 @@ pub(crate) mod signatures;
 pub(crate) use flotilla_proto::oci::content::is_runnable as is_image;
 pub(crate) use in_force::InForce;
 
-use crate::metadata::{Error, View};
 use flotilla_client::words::duration;
+use flotilla_metadata::{Error, View};
 use flotilla_proto::{pattern::matches, wire::metadata as wire};
 
 /// Silence after which no scanner counts as running. It is longer than a scan may take by default.

@@ -1,6 +1,6 @@
 //! Bar charts by day, as SVG. They contain only dates and numbers, and never a user's text. The style sheet gives them their colors.
 
-use crate::{clock, metadata::state::usage_days::DAY_MS};
+use flotilla_metadata::{clock, state::usage_days::DAY_MS};
 use flotilla_proto::{admin::overview::Day, browse::Time};
 use maud::{Markup, PreEscaped, html};
 use plotters::prelude::{BLACK, ChartBuilder, Color as _, IntoDrawingArea as _, Rectangle, SVGBackend};

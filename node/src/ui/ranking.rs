@@ -7,11 +7,12 @@ use super::{
     trust,
     words::{count, number, sentence},
 };
-use crate::{browse::Filter, clock};
+use crate::browse::Filter;
 use flotilla_client::{
     findings::{extent, gaps},
     text::visible,
 };
+use flotilla_metadata::clock;
 use flotilla_proto::{
     admin::findings::{FindingGroup, Grouping, Ranking, SearchFindings},
     trust::{Case, Counts, Severity},

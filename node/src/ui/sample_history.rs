@@ -1,7 +1,7 @@
 //! Made-up days for the charts of `flotilla dev --demo`, whose real history starts today. They appear only in the web UI, with a
 //! label, and are never stored.
 
-use crate::metadata::state::usage_days::DAY_MS;
+use flotilla_metadata::state::usage_days::DAY_MS;
 use flotilla_proto::{admin::overview::Day, browse::Time};
 
 /// The environment variable that the demo sets for its nodes.

@@ -2,8 +2,8 @@
 
 pub(super) use flotilla_client::words::{command_line, count, duration, number, short, size};
 
-use crate::clock;
 use flotilla_client::words;
+use flotilla_metadata::clock;
 use flotilla_proto::browse::{Stamp, Time};
 use maud::{Markup, html};
 

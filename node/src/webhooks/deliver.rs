@@ -3,12 +3,10 @@
 //! with the same ID.
 
 use super::{Endpoint, RegistryUrl, Setup, envelope};
-use crate::{
-    metadata::{self, Terms},
-    workers::{Report, Worker},
-};
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_base::workers::{Report, Worker};
+use flotilla_metadata::{self as metadata, Terms};
 use flotilla_proto::wire::metadata as wire;
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},

@@ -1,9 +1,9 @@
 //! An endpoint of the section `notifications`: sends one event at a time, again and again until the receiver accepts it.
 
 use super::metrics::{Metrics, Outcome};
-use crate::{backoff::Backoff, config, telemetry::Throttle};
 use anyhow::{Context, bail};
 use bytes::Bytes;
+use flotilla_base::{backoff::Backoff, config, telemetry::Throttle};
 use flotilla_client::http::{Body, Client, Reply};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use parking_lot::{Mutex, MutexGuard};

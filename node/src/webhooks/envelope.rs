@@ -1,6 +1,6 @@
 //! Body of a request to an endpoint: one event in registry:2's format. Readers may reject fields that registry:2 does not have.
 
-use crate::{clock, metadata};
+use flotilla_metadata::{self as metadata, clock};
 use flotilla_proto::{
     oci::{Digest, RepositoryName},
     wire::metadata as wire,

@@ -1,7 +1,7 @@
 //! Metrics of webhooks. Some have the names of distribution.
 
 use super::{Endpoint, Pulls};
-use crate::metadata::MetadataStore;
+use flotilla_metadata::MetadataStore;
 use http::StatusCode;
 use prometheus_client::{
     collector::Collector,

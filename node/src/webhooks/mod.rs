@@ -30,12 +30,13 @@ pub(crate) use pull_line::{Pulled, Requester};
 pub(crate) use pulls::Pulls;
 pub(crate) use start::open;
 
-use crate::{config::Notifications, metadata::MetadataStore, problems::kinds, workers::Supervisor};
 use anyhow::Context;
 use deliver::Deliveries;
 use endpoint::Endpoint;
 use envelope::Reference;
+use flotilla_base::{config::Notifications, problems::kinds, workers::Supervisor};
 use flotilla_client::http::{Client, Settings};
+use flotilla_metadata::MetadataStore;
 use flotilla_proto::wire::metadata as wire;
 use metrics::{Backlog, Metrics};
 use prometheus_client::registry::Registry;

@@ -1,8 +1,9 @@
 //! A pull as a line of its queue: fields with a length of two bytes before each, in base64. The request only copies what it has;
 //! the sender makes an event of it.
 
-use crate::{audit::cut, clock};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use flotilla_base::audit::cut;
+use flotilla_metadata::clock;
 use flotilla_proto::{
     oci::{Digest, Reference, RepositoryName},
     wire::metadata::{self as wire, EventKind},

@@ -2,13 +2,13 @@
 //! endpoint. The queues survive a restart, but not the loss of the disk.
 
 use super::{Endpoint, Pulled, Requester, Setup, envelope, pull_line, spool};
-use crate::{
-    clock,
+use anyhow::Context;
+use async_trait::async_trait;
+use flotilla_base::{
     telemetry::LogWriter,
     workers::{Report, Scope, Worker},
 };
-use anyhow::Context;
-use async_trait::async_trait;
+use flotilla_metadata::clock;
 use std::{
     fs,
     path::{Path, PathBuf},

@@ -1,7 +1,7 @@
 //! The registry's own address in events. Receivers build the name of an image from it.
 
 use super::start::own_address;
-use crate::config::Config;
+use flotilla_base::config::Config;
 use flotilla_proto::wire::metadata as wire;
 
 #[derive(Clone, Debug, Default)]

@@ -1,11 +1,7 @@
 //! The sections `events` and `notifications` as a replicated setting: which events are stored, and which endpoints need them.
 
-use crate::{
-    clock::millis,
-    config::Config,
-    metadata::{self, View},
-    workers::settings::Setting,
-};
+use flotilla_base::{config::Config, workers::settings::Setting};
+use flotilla_metadata::{self as metadata, View, clock::millis};
 use flotilla_proto::{metadata::ENDPOINTS_MAX, wire::metadata as wire};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
@@ -62,9 +58,9 @@ impl Setting for EventSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Command, MetadataStore, Outcome, RequestInfo, local::LocalStore};
-    use crate::workers::{Report, Worker as _, settings::Replicated};
     use async_trait::async_trait;
+    use flotilla_base::workers::{Report, Worker as _, settings::Replicated};
+    use flotilla_metadata::{Command, MetadataStore, Outcome, RequestInfo, local::LocalStore};
     use std::sync::Arc;
     use tokio::time::sleep;
     use tokio_util::sync::CancellationToken;

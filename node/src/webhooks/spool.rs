@@ -2,7 +2,7 @@
 //! lines, and one reader gets them in order. Lines are not synchronized to the disk: they survive the process, but perhaps not
 //! the machine.
 
-use crate::telemetry::AppendFile;
+use flotilla_base::telemetry::AppendFile;
 use prometheus_client::metrics::counter::Counter;
 use std::{
     cmp::Ordering,

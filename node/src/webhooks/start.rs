@@ -1,11 +1,9 @@
 //! Opens the endpoints of the section `notifications`.
 
 use super::{RegistryUrl, Setup, Source, Webhooks};
-use crate::{
-    config::{Config, address},
-    raft::RaftStore,
-};
 use anyhow::Context;
+use flotilla_base::config::{Config, address};
+use flotilla_raft::RaftStore;
 use prometheus_client::registry::Registry as MetricsRegistry;
 use std::{fs, sync::Arc};
 

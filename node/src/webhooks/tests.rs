@@ -1,10 +1,7 @@
 use super::*;
-use crate::{
-    config::from_yaml,
-    metadata::{Command, RequestInfo, local::LocalStore},
-    workers::Worker,
-};
 use bytes::Bytes;
+use flotilla_base::{config::from_yaml, workers::Worker};
+use flotilla_metadata::{Command, RequestInfo, local::LocalStore};
 use flotilla_proto::oci::{Digest, Reference, RepositoryName};
 use http::{HeaderMap, Response, header};
 use http_body_util::{BodyExt, Full};

@@ -5,6 +5,7 @@
 //! This works as long as they know nothing of their surroundings, which is what a parser should be like.
 
 // The parsers of the front name the grammar by its crate.
+extern crate self as flotilla_blobstore;
 extern crate self as flotilla_client;
 extern crate self as flotilla_proto;
 
@@ -22,15 +23,15 @@ pub mod pattern;
 
 mod stubs;
 pub use stubs::{admin, harbor, metadata, wire};
-use stubs::{blobstore, checksums, folder, tree};
+use stubs::{ByteStream, checksums, folder, tree};
 
 #[path = "../../../client/src/harbor/translate/patterns.rs"]
 mod client_harbor_patterns;
 #[path = "../../../client/src/bin/flotillactl/migrate/secrets.rs"]
 mod client_secrets;
 
-/// Under test: `node/src/config`, under the name by which its own files know it.
-#[path = "../../../node/src/config/mod.rs"]
+/// Under test: `node/base/src/config`, under the name by which its own files know it.
+#[path = "../../../node/base/src/config/mod.rs"]
 #[expect(dead_code, unused_imports, reason = "it also exports items for the rest of the server")]
 pub mod config;
 #[path = "../../../node/src/stateless/checksum.rs"]

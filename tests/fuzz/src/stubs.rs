@@ -9,9 +9,7 @@ pub mod admin {
     }
 }
 
-pub(crate) mod blobstore {
-    pub(crate) type ByteStream = futures_util::stream::BoxStream<'static, std::io::Result<bytes::Bytes>>;
-}
+pub(crate) type ByteStream = futures_util::stream::BoxStream<'static, std::io::Result<bytes::Bytes>>;
 
 pub(crate) mod checksums {
     pub(crate) const BLOCK: u64 = 1 << 20;

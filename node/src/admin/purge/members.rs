@@ -5,10 +5,6 @@
 //! - `GET /caches/NUMBER` for the caches that have not reached this record of removed blobs.
 
 use crate::{
-    blobcache::BlobCache,
-    clock,
-    metadata::View,
-    raft::{Content, Handler, RaftStore},
     registry::{
         Registry,
         pushes::{LayerId, PushActivity, layer_id},
@@ -17,7 +13,10 @@ use crate::{
 };
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
+use flotilla_blobstore::blobcache::BlobCache;
+use flotilla_metadata::{View, clock};
 use flotilla_proto::wire::metadata as wire;
+use flotilla_raft::{Content, Handler, RaftStore};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
 use http::{Response, StatusCode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

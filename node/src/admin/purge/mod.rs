@@ -17,16 +17,14 @@ pub(crate) use members::with_purge_answers;
 pub(crate) use release::{LayerRelease, ReleaseWorker};
 
 use super::{Desk, Operators, Sender, desk::refusal};
-use crate::{
-    auth::Delete,
-    metadata::{
-        View,
-        inspect::{PurgePlan, PurgeTarget},
-    },
-    workers::pace::backlog_cleared,
-};
+use crate::auth::Delete;
 use anyhow::{Result, bail, ensure};
+use flotilla_base::workers::pace::backlog_cleared;
 use flotilla_client::words::duration;
+use flotilla_metadata::{
+    View,
+    inspect::{PurgePlan, PurgeTarget},
+};
 use flotilla_proto::{
     admin::{
         Refused,

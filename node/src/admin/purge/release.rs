@@ -2,21 +2,17 @@
 //! this at once, and any of them may stop at any point.
 
 use super::members::ClusterPushes;
-use crate::{
-    clock::millis,
-    gc::collects,
-    metadata::{MetadataStore, View, query::StoredCopies},
-    raft::RaftStore,
-    registry::Registry,
-    workers::{Report, Worker, pace::backlog_cleared},
-};
+use crate::{gc::collects, registry::Registry};
 use anyhow::Result;
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_base::workers::{Report, Worker, pace::backlog_cleared};
+use flotilla_metadata::{MetadataStore, View, clock::millis, query::StoredCopies};
 use flotilla_proto::{
     metadata::{HOUR_MS, START_DELETE_MAX, WORK_MAX},
     wire::metadata as wire,
 };
+use flotilla_raft::RaftStore;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

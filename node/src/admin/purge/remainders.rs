@@ -5,18 +5,18 @@
 use super::members::CacheSurvey;
 use crate::{
     admin::Operators,
-    blobstore::{BlobStore, OldVersions},
-    clock::millis,
     gc,
-    metadata::{
-        MetadataStore as _, View,
-        inspect::{PurgePlan, digest_text},
-        state::sites,
-    },
     second_store::{SecondaryStore, is_live_in_first_store},
 };
 use anyhow::{Context as _, Result};
+use flotilla_blobstore::{BlobStore, OldVersions};
 use flotilla_client::words::{count, size};
+use flotilla_metadata::{
+    MetadataStore as _, View,
+    clock::millis,
+    inspect::{PurgePlan, digest_text},
+    state::sites,
+};
 use flotilla_proto::{
     admin::purge::{Place, Purge, Remainder},
     browse::Time,

@@ -1,9 +1,10 @@
 //! `flotillactl store purge`: deletes all purged objects from the second store at once. Only operators may ask for that.
 
 use super::remainders::{missing_backup, old_versions, unknown_copies};
-use crate::{admin::Operators, metadata::MetadataStore as _, second_store::is_live_in_first_store};
+use crate::{admin::Operators, second_store::is_live_in_first_store};
 use anyhow::Result;
 use flotilla_client::words;
+use flotilla_metadata::MetadataStore as _;
 use flotilla_proto::{
     admin::{
         Refused,

@@ -2,14 +2,14 @@
 
 use crate::{
     admin::{desk::refusal, names},
-    metadata::{
-        View,
-        inspect::{ImageRefusal, PurgeTarget, TagTarget, TargetState},
-        state::sites,
-    },
     registry,
 };
 use anyhow::{Result, bail};
+use flotilla_metadata::{
+    View,
+    inspect::{ImageRefusal, PurgeTarget, TagTarget, TargetState},
+    state::sites,
+};
 use flotilla_proto::{
     admin::{Refused, purge::PurgeImage},
     oci::{Digest, DigestPrefix, ImageName, Selector, Tag},

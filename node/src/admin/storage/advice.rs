@@ -1,13 +1,11 @@
 //! The categories of the breakdown, each with the time at which its space is freed. That follows from the settings in force.
 
-use crate::{
-    metadata::{
-        self, View,
-        query::{Breakdown, Purpose},
-    },
-    registry::Registry,
-};
+use crate::registry::Registry;
 use flotilla_client::words::duration;
+use flotilla_metadata::{
+    self as metadata, View,
+    query::{Breakdown, Purpose},
+};
 use flotilla_proto::{admin::storage::Category, wire::metadata as wire};
 
 pub(super) struct Settings {

@@ -1,11 +1,9 @@
 //! The parts of the breakdown that come from a listing of the store: the backups, and all that the metadata does not record.
 
-use crate::{
-    blobstore::{BlobStore, Key, Listed},
-    metadata::View,
-};
 use anyhow::{Context as _, Result};
+use flotilla_blobstore::{BlobStore, Key, Listed};
 use flotilla_client::{text::visible, words::count};
+use flotilla_metadata::View;
 use flotilla_proto::{
     admin::storage::{Comparison, Remainder},
     metadata::OLD_TREE,

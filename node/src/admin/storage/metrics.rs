@@ -1,8 +1,8 @@
 //! The metrics `flotilla_storage_*`, and the worker that keeps them current.
 
 use super::StorageSurvey;
-use crate::workers::{Report, Worker};
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},

@@ -10,17 +10,14 @@ mod metrics;
 pub(crate) use advice::untagged_removal;
 pub(crate) use metrics::{StorageMetrics, StorageRefresh};
 
-use crate::{
-    blobstore::BlobStore,
-    clock,
-    lifecycle::Lifecycle,
-    metadata::{
-        self,
-        query::{Breakdown, Footprint},
-    },
-    registry::Registry,
-};
+use crate::registry::Registry;
 use anyhow::{Context as _, Result, anyhow};
+use flotilla_base::lifecycle::Lifecycle;
+use flotilla_blobstore::BlobStore;
+use flotilla_metadata::{
+    self as metadata, clock,
+    query::{Breakdown, Footprint},
+};
 use flotilla_proto::{
     admin::storage::{Category, Comparison, GetStorage, Holder, Storage},
     browse::Time,

@@ -3,9 +3,9 @@
 use super::*;
 use crate::{
     adopt::findings::{Findings, Summary},
-    clock::wall_ms,
     registry::Upstreams,
 };
+use flotilla_metadata::clock::wall_ms;
 use flotilla_proto::{
     admin::adoption::{Kind, List, ResolveAdoption, Side},
     oci::RepositoryName,

@@ -4,7 +4,7 @@
 //! the API returns it, and the activity log of a namespace stores it.
 
 use super::{Reader, keep, line, trust};
-use crate::config::whole_yaml;
+use flotilla_base::config::whole_yaml;
 use flotilla_proto::wire::metadata as wire;
 use std::fmt;
 

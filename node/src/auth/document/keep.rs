@@ -1,7 +1,8 @@
 //! The keys of the policy about what is kept.
 
 use super::{Item, Reader, Template, is_pattern, list};
-use crate::{config, retention};
+use crate::retention;
+use flotilla_base::config;
 use flotilla_proto::{
     admin::namespaces::EACH_NAMESPACE,
     metadata::UNDO_MS,

@@ -14,7 +14,7 @@ mod tests;
 pub(crate) use robots::intersect_robot;
 
 use super::{Policy, Right, document::Document, open_rules, rules::Rules, suspension};
-use crate::metadata::{self, View};
+use flotilla_metadata::{self as metadata, View};
 use flotilla_proto::wire::metadata as wire;
 use rules::{Permission, PreparedState, select, select_names};
 use std::collections::{BTreeMap, BTreeSet};

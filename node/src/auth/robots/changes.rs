@@ -5,16 +5,13 @@ use super::{
     SECRET_PREFIX, end_after, end_of, has_ended, is_full_name, is_of_operator, problems::leaver, short_name, stamp,
     unknown,
 };
-use crate::{
-    auth::{
-        Access,
-        records::{Error, Stored, hash},
-    },
-    clock,
-    metadata::{View, backup},
+use crate::auth::{
+    Access,
+    records::{Error, Stored, hash},
 };
 use bytes::Bytes;
 use flotilla_client::words::duration;
+use flotilla_metadata::{View, backup, clock};
 use flotilla_proto::{
     admin::{
         access::{self, CreateRobot, Credentials, EditRobot, LIFE, OVERLAP, RotateRobot},

@@ -8,10 +8,8 @@ use super::{
     changes::{ensure_room, life_ms},
     end_after, is_name,
 };
-use crate::{
-    auth::{Access, Caller, NotVerified, records::Error},
-    clock,
-};
+use crate::auth::{Access, Caller, NotVerified, records::Error};
+use flotilla_metadata::clock;
 use flotilla_proto::{
     admin::{
         access::{ImportRobot, LIFE},

@@ -5,10 +5,8 @@
 //! mistake in the directory does not break every pipeline.
 
 use super::{DAY_MS, Robots, has_ended, problems::leaver, revoke};
-use crate::{
-    auth::{Access, records::Error},
-    metadata::View,
-};
+use crate::auth::{Access, records::Error};
+use flotilla_metadata::View;
 use flotilla_proto::{metadata::REVOCATION_LEVEL, wire::metadata as wire};
 
 const GRACE_MS: u64 = 7 * DAY_MS;
@@ -64,7 +62,7 @@ impl Robots {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock;
+    use flotilla_metadata::clock;
 
     #[test]
     fn a_return_cancels_the_grace_period_but_revives_no_secret() {

@@ -5,15 +5,13 @@
 //! both by the robot's list and by a rule for its team.
 
 use super::{Allowed, PREFIX, is_of_operator};
-use crate::{
-    auth::{
-        Caller, Policy, Right, Role,
-        pattern::covers,
-        records::Error,
-        rules::{Identity, Reason, Rules},
-    },
-    clock,
+use crate::auth::{
+    Caller, Policy, Right, Role,
+    pattern::covers,
+    records::Error,
+    rules::{Identity, Reason, Rules},
 };
+use flotilla_metadata::clock;
 use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};
 use std::{collections::BTreeSet, sync::Arc};
 

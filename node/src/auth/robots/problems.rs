@@ -1,18 +1,15 @@
 //! Secrets that need an operator: those in use that end soon, or that have lost their rights. `left_behind` has those of leavers.
 
 use super::{Allowed, DAY_MS, Manager, Robots, receiver, time_left};
-use crate::{
-    auth::{
-        Access,
-        lookup::leaver_name,
-        pattern::covers,
-        records::Error,
-        rules::{Identity, Rules},
-    },
-    clock,
-    metadata::{self, View},
+use crate::auth::{
+    Access,
+    lookup::leaver_name,
+    pattern::covers,
+    records::Error,
+    rules::{Identity, Rules},
 };
 use flotilla_client::words::duration;
+use flotilla_metadata::{self as metadata, View, clock};
 use flotilla_proto::{admin::namespaces::namespace_of, metadata::HOUR_MS, wire::metadata as wire};
 use std::{
     collections::{BTreeMap, BTreeSet},

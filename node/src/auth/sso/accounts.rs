@@ -10,14 +10,12 @@
 //! the record, and goes on if that write fails.
 
 use super::{Person, TOO_MANY_GROUPS};
-use crate::{
-    auth::{
-        Access, NotVerified,
-        records::{Error, Records, unavailable},
-    },
-    metadata::{self, View, query::Account, state::accounts::has_present_password},
+use crate::auth::{
+    Access, NotVerified,
+    records::{Error, Records, unavailable},
 };
 use flotilla_client::words::shell_word;
+use flotilla_metadata::{self as metadata, View, query::Account, state::accounts::has_present_password};
 use flotilla_proto::wire::metadata::{self as wire, Standing};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;

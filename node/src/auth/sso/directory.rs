@@ -7,8 +7,9 @@ use super::{
     groups::Groups,
     ldap::{Connection, Error, Files, fill},
 };
-use crate::{clock::millis, config, metadata::query::Account};
 use anyhow::{anyhow, ensure};
+use flotilla_base::config;
+use flotilla_metadata::{clock::millis, query::Account};
 use flotilla_proto::wire::metadata::Standing;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;

@@ -4,7 +4,8 @@ use super::{
     groups::parts,
     ldap::{Error, values},
 };
-use crate::{clock, config};
+use flotilla_base::config;
+use flotilla_metadata::clock;
 use flotilla_proto::time;
 use ldap3::{SearchEntry, ldap_escape};
 use sha2::{Digest as _, Sha256};

@@ -5,7 +5,7 @@ use super::{
     entry::User,
     ldap::{Connection, Error, fill, values},
 };
-use crate::config::{GroupSearch, Ldap};
+use flotilla_base::config::{GroupSearch, Ldap};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use ldap3::{Scope, SearchEntry, ldap_escape};
 use std::collections::{BTreeSet, HashMap};

@@ -1,8 +1,8 @@
 //! A connection to one server of the directory.
 
 use super::{entry::User, reveal};
-use crate::{config, files::PEM_BYTES_MAX};
 use anyhow::{Context as _, anyhow, ensure};
+use flotilla_base::{config, files::PEM_BYTES_MAX};
 use flotilla_client::{http::tls_config, text};
 use ldap3::{
     Ldap, LdapConnAsync, LdapConnSettings, LdapResult, Scope, SearchEntry, SearchOptions, SearchResult, ldap_escape,

@@ -33,15 +33,16 @@ use super::{
     rules::TokenReach,
     token::Proof,
 };
-use crate::{
-    clock::{self, millis},
-    config::{Config, Secret},
-    metadata::{View, query::Account},
-};
 use accounts::Asked;
 use anyhow::{Context as _, ensure};
 use directory::Directory;
+use flotilla_base::config::{Config, Secret};
 use flotilla_client::text;
+use flotilla_metadata::{
+    View,
+    clock::{self, millis},
+    query::Account,
+};
 use flotilla_proto::admin::access::Password;
 use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;

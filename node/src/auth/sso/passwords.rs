@@ -12,14 +12,12 @@ use super::{
     groups::Groups,
     ldap::{Connection, Error},
 };
-use crate::{
-    auth::{
-        NotVerified,
-        delay::{Delays, MEMORY},
-        records::{Records, fingerprint, unavailable},
-    },
-    limits::{Class, Pass, Pool},
+use crate::auth::{
+    NotVerified,
+    delay::{Delays, MEMORY},
+    records::{Records, fingerprint, unavailable},
 };
+use flotilla_base::limits::{Class, Pass, Pool};
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;

@@ -9,22 +9,21 @@ mod rate_limit;
 use rate_limit::RateLimit;
 
 use super::{GROUPS_BYTES_MAX, GROUPS_MAX, Person, accounts::Answer, reveal};
-use crate::{
-    auth::{
-        records::hash,
-        token::{TokenError, external::Identified},
-        workloads::{
-            claims,
-            keys::{DOCUMENT_BYTES_MAX, Issuer, Keys},
-            stamp,
-        },
+use crate::auth::{
+    records::hash,
+    token::{TokenError, external::Identified},
+    workloads::{
+        claims,
+        keys::{DOCUMENT_BYTES_MAX, Issuer, Keys},
+        stamp,
     },
-    clock, config,
 };
 use anyhow::{Context as _, anyhow, ensure};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use endpoints::{endpoint, form};
+use flotilla_base::config;
+use flotilla_metadata::clock;
 use flotilla_proto::{
     admin::access::Password,
     wire::metadata::{self as wire, Standing},

@@ -8,15 +8,12 @@ use super::{
     accounts::{Answer, Asked},
     provider::{LIMIT, Unanswered},
 };
-use crate::{
-    auth::{
-        Access,
-        records::{Error, Records},
-    },
-    clock::millis,
-    metadata::{self, View, query::Account},
+use crate::auth::{
+    Access,
+    records::{Error, Records},
 };
 use anyhow::{Context as _, bail, ensure};
+use flotilla_metadata::{self as metadata, View, clock::millis, query::Account};
 use flotilla_proto::{
     admin::access::Password,
     metadata::secret::is_erased,

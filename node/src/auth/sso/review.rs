@@ -16,17 +16,14 @@ use super::{
     ldap::Connection,
     passwords::Passwords,
 };
-use crate::{
-    auth::{
-        Access, NotVerified,
-        records::{Records, unavailable},
-        stored_logins::open_logins,
-    },
-    clock::millis,
-    metadata::{self, View, query::Account},
+use crate::auth::{
+    Access, NotVerified,
+    records::{Records, unavailable},
+    stored_logins::open_logins,
 };
 use anyhow::Context as _;
 use flotilla_client::words::count;
+use flotilla_metadata::{self as metadata, View, clock::millis, query::Account};
 use flotilla_proto::wire::metadata::{self as wire, Standing};
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;

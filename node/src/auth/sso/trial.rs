@@ -7,8 +7,9 @@ use super::{
     groups::{Groups, count_named},
     ldap::{Connection, Error, values},
 };
-use crate::{auth::Access, config::GroupSearch};
+use crate::auth::Access;
 use anyhow::Context as _;
+use flotilla_base::config::GroupSearch;
 use flotilla_proto::{
     admin::access::{Step, TestAccess, Trial},
     wire::metadata as wire,

@@ -1,20 +1,16 @@
 //! `flotillactl account`: shows and blocks the accounts of people, and releases their names.
 
 use super::{Steward, source_of};
-use crate::auth::Obstacle;
-use crate::{
-    auth::{
-        NotVerified, People,
-        left_behind::{self, is_known_as},
-        records::Error,
-        robots,
-        rules::Identity,
-        stored_logins::open_logins,
-    },
-    clock,
-    metadata::{self, View, query::Account},
+use crate::auth::{
+    NotVerified, Obstacle, People,
+    left_behind::{self, is_known_as},
+    records::Error,
+    robots,
+    rules::Identity,
+    stored_logins::open_logins,
 };
 use flotilla_client::words::shell_word;
+use flotilla_metadata::{self as metadata, View, clock, query::Account};
 use flotilla_proto::{
     admin::accounts::{self, Accounts, BlockAccount, Details, LISTED_MAX, ReceivedSecret},
     browse::Time,

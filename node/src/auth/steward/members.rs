@@ -4,15 +4,13 @@
 //! answer, so one example of each kind is enough.
 
 use super::{Audience, Steward};
-use crate::{
-    auth::{
-        Policy,
-        pattern::{Template, matches},
-        records::Error,
-        robots::Allowed,
-    },
-    metadata::{self, View, query::Order},
+use crate::auth::{
+    Policy,
+    pattern::{Template, matches},
+    records::Error,
+    robots::Allowed,
 };
+use flotilla_metadata::{self as metadata, View, query::Order};
 use flotilla_proto::admin::accounts::{AccessEntry, AccessList, LISTED_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,12 +14,11 @@ use crate::{
         rules::{ANYONE, Rules},
         suspension,
     },
-    clock,
-    config::whole_yaml,
-    metadata::{self, View},
     retention,
     warning::Warning,
 };
+use flotilla_base::config::whole_yaml;
+use flotilla_metadata::{self as metadata, View, clock};
 use flotilla_proto::{
     admin::{
         access::{Mistake, Plan},

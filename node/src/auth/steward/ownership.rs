@@ -9,9 +9,9 @@ use super::{
     Steward,
     namespaces::{ensure_room_for_document, exists, quota, required_policy, summarize},
 };
-use crate::auth::Obstacle;
 use crate::{
     auth::{
+        Obstacle,
         confirmation::retention,
         document::{self, Document, Item},
         lookup::has_left,
@@ -19,11 +19,10 @@ use crate::{
         records::Error,
         rules::Rules,
     },
-    clock,
-    metadata::View,
     warning::Warning,
 };
 use flotilla_client::words::size;
+use flotilla_metadata::{View, clock};
 use flotilla_proto::{
     admin::{namespaces::namespace_of, ownership::OWNERS_MAX},
     wire::metadata as wire,

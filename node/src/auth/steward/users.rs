@@ -4,18 +4,15 @@
 //! that somebody else may have is refused ([`TakenNames`]). Added and imported users pass the same check.
 
 use super::Steward;
-use crate::{
-    auth::{
-        harbor_hash::HarborHash,
-        htpasswd::{COST_MAX, Entries, is_bcrypt, stamp_of},
-        left_behind,
-        local_users::{LocalUsers, hash_password},
-        records::Error,
-    },
-    clock,
-    metadata::{self, View, backup},
+use crate::auth::{
+    harbor_hash::HarborHash,
+    htpasswd::{COST_MAX, Entries, is_bcrypt, stamp_of},
+    left_behind,
+    local_users::{LocalUsers, hash_password},
+    records::Error,
 };
 use flotilla_client::words::shell_word;
+use flotilla_metadata::{self as metadata, View, backup, clock};
 use flotilla_proto::{
     admin::{
         access::Password,

@@ -14,11 +14,11 @@ use crate::{
         rules::{Identity, Rules},
         sso::accounts,
     },
-    metadata::{self, View},
     retention::patterns,
     warning::Warning,
 };
 use flotilla_client::words::{count, duration};
+use flotilla_metadata::{self as metadata, View};
 use flotilla_proto::{metadata::HOUR_MS, wire::metadata as wire};
 use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeSet, time::Duration};

@@ -1,16 +1,14 @@
 //! `flotillactl access who`: everybody who can reach a repository.
 
 use super::{Audience, Steward, source_of};
-use crate::{
-    auth::{
-        Policy, Right,
-        records::Error,
-        robots::{self, Robot},
-        rules::{Identity, Reason},
-        sso::accounts,
-    },
-    metadata::{self, View},
+use crate::auth::{
+    Policy, Right,
+    records::Error,
+    robots::{self, Robot},
+    rules::{Identity, Reason},
+    sso::accounts,
 };
+use flotilla_metadata::{self as metadata, View};
 use flotilla_proto::{
     admin::accounts::{AccessEntry, AccessList, LISTED_MAX},
     oci::RepositoryName,

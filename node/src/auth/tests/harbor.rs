@@ -1,12 +1,12 @@
 //! Members and robots from Harbor.
 
 use super::*;
-use crate::clock;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_client::harbor::{
     settings::Settings,
     translate::{self, Naming, People, Report},
 };
+use flotilla_metadata::clock;
 use flotilla_proto::{
     admin::access::{ImportRobot, Password, RotateRobot},
     browse::Time,

@@ -1,11 +1,9 @@
 //! Frees the places of ended logins, ends the secrets of people who have left, and looks for robots and leavers that need an operator.
 
-use crate::{
-    auth::Access,
-    metadata::MetadataStore,
-    workers::{Report, Worker},
-};
+use crate::auth::Access;
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker};
+use flotilla_metadata::MetadataStore;
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;

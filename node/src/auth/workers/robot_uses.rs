@@ -1,11 +1,9 @@
 //! Stores the day on which robots were last used, so that no pull has to.
 
-use crate::{
-    auth::Access,
-    workers::{Report, Scope, Worker},
-};
+use crate::auth::Access;
 use anyhow::Context as _;
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Scope, Worker};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 

@@ -1,10 +1,8 @@
 //! Makes the accounts of people follow their sources.
 
-use crate::{
-    auth::{Access, sso::Round},
-    workers::{Report, Scope, Worker},
-};
+use crate::auth::{Access, sso::Round};
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Scope, Worker};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 

@@ -1,11 +1,9 @@
 //! Creates the cluster's first key for signing tokens, and replaces it when it is due. Apply decides if it is due.
 
-use crate::{
-    auth::token::own::Issuer,
-    workers::{Report, Worker},
-};
+use crate::auth::token::own::Issuer;
 use anyhow::Context;
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -41,24 +39,4 @@ impl Worker for TokenKeys {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{
-        auth::token::own::Settings,
-        metadata::{MetadataStore, local::LocalStore},
-    };
-
-    #[tokio::test]
-    async fn there_is_a_key_after_the_first_pass_and_another_one_a_day_later() {
-        let metadata = Arc::new(LocalStore::new());
-        let issuer = Arc::new(Issuer::new(metadata.clone(), Settings::new("c", "registry")));
-        let (mut worker, stop) = (TokenKeys::new(issuer), CancellationToken::new());
-        let keys = || metadata.view().unwrap().token_keys().unwrap().len();
-        for (hours, done, expected) in [(0, 1, 1), (0, 0, 1), (23, 0, 1), (1, 1, 2), (24, 1, 3), (24, 1, 3), (24, 1, 3)]
-        {
-            metadata.advance(Duration::from_secs(hours * 3600)).unwrap();
-            assert_eq!(worker.pass(&stop).await.unwrap(), Report { done, more: false });
-            assert_eq!(keys(), expected);
-        }
-    }
-}
+mod tests;

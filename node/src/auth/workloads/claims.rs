@@ -1,6 +1,6 @@
 //! The claims of an identity token whose signature was verified.
 
-use crate::config::{ClaimTemplate, WorkloadSource};
+use flotilla_base::config::{ClaimTemplate, WorkloadSource};
 use serde_json::Value;
 
 /// Time in seconds by which the issuer's clock may be ahead. An expired token gets no such allowance.
@@ -111,7 +111,7 @@ mod tests {
                 "storage: {{filesystem: {{rootdirectory: /x}}}}
 auth: {{workloads: [{{name: ci, issuer: 'https://ci.example', audience: r, claims: {{owner: acme{more_claims}}}}}]}}"
             );
-            let config = crate::config::from_yaml(&text, []).unwrap().config;
+            let config = flotilla_base::config::from_yaml(&text, []).unwrap().config;
             identify(&config.workloads[0], &json!({"sub": "job", "owner": "acme", EVENT: event})).is_ok()
         };
         assert!(is_accepted("", "push"));

@@ -1,16 +1,16 @@
 //! The public keys of an issuer. They are read at the start, every few minutes, and when a token names another key. If that fails,
 //! the last ones stay.
 
-use crate::{
-    auth::token::{
-        TokenError,
-        external::{Identified, KeySet},
-    },
-    config::{KeySource, WorkloadSource, is_safe_url},
-    files::PEM_BYTES_MAX,
+use crate::auth::token::{
+    TokenError,
+    external::{Identified, KeySet},
 };
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
+use flotilla_base::{
+    config::{KeySource, WorkloadSource, is_safe_url},
+    files::PEM_BYTES_MAX,
+};
 use flotilla_client::{
     http::{Body, Client, Settings},
     text,

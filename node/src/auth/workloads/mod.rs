@@ -9,8 +9,9 @@ use super::{
     NotVerified,
     token::{Proof, TokenError, external::Identified},
 };
-use crate::{clock, config::WorkloadSource};
 use anyhow::Context as _;
+use flotilla_base::config::WorkloadSource;
+use flotilla_metadata::clock;
 use futures_util::future::{BoxFuture, join_all};
 use keys::Keys;
 use sha2::{Digest as _, Sha256};

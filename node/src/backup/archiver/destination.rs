@@ -1,13 +1,11 @@
 //! The store that an archiver writes to.
 
-use crate::{
-    blobstore::BlobStore,
-    raft::RaftStore,
-    storage::{
-        marker::{Claim, ensure_ours},
-        roles::Stores,
-    },
+use crate::storage::{
+    marker::{Claim, ensure_ours},
+    roles::Stores,
 };
+use flotilla_blobstore::BlobStore;
+use flotilla_raft::RaftStore;
 use std::sync::Arc;
 use tokio::sync::watch;
 

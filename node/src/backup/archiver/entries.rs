@@ -8,9 +8,9 @@ use crate::{
         progress::OBJECT_COST,
         read, write,
     },
-    clock,
     storage::task::retry,
 };
+use flotilla_metadata::clock;
 use flotilla_proto::wire::cluster::Entry;
 use std::{convert::Infallible, sync::atomic::Ordering, time::Duration};
 use tokio::time::{Instant, timeout};

@@ -4,18 +4,16 @@
 //! the fence. The secondary has no such authority, so the cluster keeps serving pulls (`second_store::conflict`).
 
 use super::{Archiver, Destination, seconds};
-use crate::{
-    backup::{
-        format::{LogName, Object},
-        history::OtherHistory,
-        log::{LogReader, index},
-        progress::{OBJECT_COST, Progress},
-        read::{self, Archive, Ranges, Snapshot},
-        restore::is_damage,
-    },
-    metadata::MetadataStore as _,
+use crate::backup::{
+    format::{LogName, Object},
+    history::OtherHistory,
+    log::{LogReader, index},
+    progress::{OBJECT_COST, Progress},
+    read::{self, Archive, Ranges, Snapshot},
+    restore::is_damage,
 };
 use anyhow::{anyhow, ensure};
+use flotilla_metadata::MetadataStore as _;
 use flotilla_proto::wire::cluster::Entry;
 use prost::Message as _;
 use tracing::{error, warn};

@@ -14,17 +14,15 @@ pub(crate) use entries::IDLE;
 pub(super) use snapshots::Snapshots;
 
 use super::{format::Place, log, metrics::Metrics, progress::Progress};
-use crate::{
-    blobstore::Key,
-    metadata::MetadataStore as _,
-    raft::RaftStore,
-    storage::{
-        roles::Stores,
-        task::{FAILING_MAX, Task},
-    },
+use crate::storage::{
+    roles::Stores,
+    task::{FAILING_MAX, Task},
 };
 use anyhow::Context as _;
 use entries::LogWriter;
+use flotilla_blobstore::Key;
+use flotilla_metadata::MetadataStore as _;
+use flotilla_raft::RaftStore;
 use parking_lot::Mutex;
 use std::{
     collections::BTreeSet,

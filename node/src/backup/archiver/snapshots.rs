@@ -4,14 +4,11 @@
 //! leader writes a new snapshot.
 
 use super::{Archiver, seconds};
-use crate::{
-    backup::{format::SnapshotName, write},
-    clock::millis,
-    metadata::MetadataStore as _,
-    workers::{Report, Worker, pace::Pace},
-};
+use crate::backup::{format::SnapshotName, write};
 use anyhow::Context as _;
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker, pace::Pace};
+use flotilla_metadata::{MetadataStore as _, clock::millis};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -8,20 +8,20 @@ use crate::{
         history::OtherHistory,
         read::{Archive, Point, operations},
     },
-    metadata::{Command, MetadataStore, Outcome},
-    raft::{
-        Options, RaftStore,
-        storage::log,
-        tests::cluster::{config_of, open_session, soon, start, until, write},
-    },
     storage::{
         marker::{Claim, Marker},
         roles::Stores,
         task::Task,
     },
-    workers::Worker as _,
 };
+use flotilla_base::workers::Worker as _;
+use flotilla_metadata::{Command, MetadataStore, Outcome};
 use flotilla_proto::wire::metadata as meta;
+use flotilla_raft::{
+    Options, RaftStore,
+    storage::log,
+    testing::{config_of, open_session, soon, start, until, write},
+};
 use futures_util::TryStreamExt as _;
 use std::{sync::Arc, time::Duration};
 use tempfile::TempDir;

@@ -5,8 +5,8 @@ mod objects;
 mod restore;
 
 use super::format::{Content, LogName, Place, SnapshotName};
-use crate::blobstore::{BlobStore, Key, memory::Memory};
 use bytes::Bytes;
+use flotilla_blobstore::{BlobStore, Key, memory::Memory};
 use flotilla_proto::{
     metadata::{batch_of, operation},
     wire::{
@@ -65,7 +65,7 @@ async fn put_snapshot(store: &Memory, index: u64) -> Vec<Key> {
 }
 
 async fn read(store: &Memory, key: &Key) -> Bytes {
-    crate::blobstore::contract::get(store, key, 0..u64::MAX).await.unwrap().into()
+    flotilla_blobstore::testing::get(store, key, 0..u64::MAX).await.unwrap().into()
 }
 
 /// Replaces the content of an object, as a damaged disk would.

@@ -7,22 +7,21 @@ use crate::{
         read::{Archive, Moment},
         restore::{Source, Successor},
     },
-    config::Config,
     fencing::{Ownership, SILENCE},
-    lifecycle::Lifecycle,
-    metadata::MetadataStore,
-    raft::{
-        Options, RaftStore, Sources,
-        offline::{Origin as _, Vacant},
-        tests::cluster::{Cluster, config_of, soon, start, start_from, until, write},
-    },
     storage::{
         marker::{Kind as Owner, Marker},
         monitor::Monitors,
         roles::Stores,
     },
 };
+use flotilla_base::{config::Config, lifecycle::Lifecycle};
+use flotilla_metadata::MetadataStore;
 use flotilla_proto::wire::metadata as meta;
+use flotilla_raft::{
+    Options, RaftStore, Sources,
+    offline::{Origin as _, Vacant},
+    testing::{Cluster, config_of, soon, start, start_from, until, write},
+};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

@@ -7,7 +7,6 @@ use super::{
 use crate::{
     auth::{Listing, Scope},
     browse::{Filter, reported::reported_images},
-    metadata::{View, query::RepositoryId},
     registry::{
         Error, Registry,
         trust::report_cache::Entry,
@@ -16,6 +15,7 @@ use crate::{
     retention::runs_in,
     trust::findings::describe,
 };
+use flotilla_metadata::{View, query::RepositoryId};
 use flotilla_proto::{
     admin::findings::{Ranking, SearchCoverage, SearchFindings},
     browse::Time,

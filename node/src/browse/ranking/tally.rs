@@ -1,6 +1,7 @@
 //! Counts the matches of a search, and keeps the rows of one page.
 
-use crate::{metadata::query::RepositoryId, registry::Error};
+use crate::registry::Error;
+use flotilla_metadata::query::RepositoryId;
 use flotilla_proto::{
     admin::findings::{FindingGroup, Grouping, ROWS_DEFAULT, ROWS_MAX, Ranking, SearchCoverage, SearchFindings},
     oci::{Digest, RepositoryName},

@@ -3,9 +3,9 @@
 use super::stores::primary_without_metadata;
 use crate::{
     adopt::{self, Rehearsed},
-    config::Config,
     proxy,
 };
+use flotilla_base::config::Config;
 use flotilla_client::{
     progress::Progress,
     text::visible,

@@ -2,12 +2,13 @@
 
 use crate::{
     auth::{Htpasswd, People, Workloads, token::External},
-    blobstore,
-    config::{self, Config, Login, Mistakes, address},
     http::connection::tls,
-    raft, stateless,
+    stateless,
 };
+use flotilla_base::config::{self, Config, Login, Mistakes, address};
+use flotilla_blobstore as blobstore;
 use flotilla_client::text::{self, visible};
+use flotilla_raft as raft;
 use std::{
     fmt::Write as _,
     fs::{self, File},

@@ -1,6 +1,7 @@
 //! Error messages with the next step.
 
-use crate::{raft, server::listen::CannotListen};
+use crate::server::listen::CannotListen;
+use flotilla_raft as raft;
 use rustix::io::Errno;
 use std::io::{self, ErrorKind};
 

@@ -1,6 +1,6 @@
 //! `flotilla garbage-collect`: sends a request to the running node with this configuration, so the registry keeps running.
 
-use crate::config::{Config, Driver};
+use flotilla_base::config::{Config, Driver};
 use flotilla_client::admin::{self, SOCKET};
 use flotilla_proto::admin::{Collect, Collected, Collection, ask::GetCollection};
 use std::{fmt::Write as _, io::ErrorKind};
@@ -102,7 +102,8 @@ fn report(collected: &Collected) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{admin, config, lifecycle::Lifecycle};
+    use crate::admin;
+    use flotilla_base::{config, lifecycle::Lifecycle};
     use flotilla_proto::admin::{Delays, Queue, ask::Ask};
 
     #[tokio::test]

@@ -7,21 +7,21 @@ use crate::{
         lineage::{self, Continuation, Parent},
         restore::CHECK_ACCESS,
     },
-    blobstore::{self, BlobStore},
-    clock,
-    config::Config,
     fencing::{self, call::Caller},
-    raft::{
-        self,
-        offline::{Found, Survivor},
-        replica::backup_log::{Finding, Unread},
-    },
     storage::{
         marker::{Kind, Marker, Role, Unchecked},
         roles::Stores,
     },
 };
 use anyhow::{Context, bail, ensure};
+use flotilla_base::config::Config;
+use flotilla_blobstore::{self as blobstore, BlobStore};
+use flotilla_metadata::clock;
+use flotilla_raft::{
+    self as raft,
+    offline::{Found, Survivor},
+    replica::backup_log::{Finding, Unread},
+};
 use std::{fmt::Write as _, time::Duration};
 use tokio::time::Instant;
 
@@ -283,37 +283,4 @@ fn describe(survivor: &Survivor, archive: &str, marker: anyhow::Result<Marker>) 
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::blobstore::memory::Memory;
-
-    fn marker(cluster_id: &str) -> Marker {
-        Marker {
-            cluster_id: cluster_id.to_owned(),
-            incarnation: "i".to_owned(),
-            token: "t".to_owned(),
-            kind: None,
-            role: Default::default(),
-        }
-    }
-
-    /// Result of waiting for the marker of cluster `new`, if the store returns that of cluster `later` after five seconds.
-    async fn settled(later: &str) -> anyhow::Result<()> {
-        let (blobs, old, new) = (Memory::new(), marker("old"), marker("new"));
-        old.write(&blobs).await.unwrap();
-        let write = async {
-            tokio::time::sleep(Duration::from_secs(5)).await;
-            marker(later).write(&blobs).await.unwrap();
-        };
-        tokio::join!(settle(&blobs, &new, &old), write).0
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_store_may_return_the_old_marker_for_a_while() {
-        settled("new").await.unwrap();
-        let error = settled("old").await.unwrap_err().to_string();
-        assert!(error.contains("still returns the previous"), "{error}");
-        let error = settled("other").await.unwrap_err().to_string();
-        assert!(error.contains("belongs to cluster other"), "{error}");
-    }
-}
+mod tests;

@@ -1,7 +1,5 @@
-use crate::{
-    config::Config,
-    raft::offline::{self, Damage},
-};
+use flotilla_base::config::Config;
+use flotilla_raft::offline::{self, Damage};
 
 /// `flotilla repair`: reports damage in the data directory of a stopped node. `accept` removes the damaged part of the log.
 ///

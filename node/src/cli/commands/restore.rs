@@ -21,11 +21,7 @@ use crate::{
         read::{Archive, Moment, Point},
         restore::{HOLD, Source, Successor, is_unrestorable},
     },
-    blobstore::BlobStore,
-    clock,
-    config::{Config, ServerCertificate},
     fencing::{self, NOTICE, call::Caller},
-    raft::offline::{Restored, Vacant},
     second_store::ensure_unused,
     storage::{
         marker::{Marker, Role, Unchecked},
@@ -35,8 +31,12 @@ use crate::{
 };
 use anyhow::{Context, ensure};
 use choice::{History, choose_history};
+use flotilla_base::config::{Config, ServerCertificate};
+use flotilla_blobstore::BlobStore;
 use flotilla_client::{progress::Done, words};
+use flotilla_metadata::clock;
 use flotilla_proto::{admin::Verification, time};
+use flotilla_raft::offline::{Restored, Vacant};
 use purges::Origin;
 use std::{fmt::Write as _, sync::Arc};
 use whole::Damage;

@@ -1,9 +1,11 @@
 //! `flotilla config check --running`: checks that a new configuration leads to the store of a cluster that runs.
 
 use super::stores::open_stores;
-use crate::{blobstore::BlobStore, config::Config, storage::marker::Marker};
+use crate::storage::marker::Marker;
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
+use flotilla_base::config::Config;
+use flotilla_blobstore::BlobStore;
 use flotilla_client::http::{Client, Settings};
 use futures_util::future::join_all;
 use http::Request;
@@ -71,7 +73,7 @@ async fn read_marker(store: &dyn BlobStore) -> anyhow::Result<Option<Marker>> {
 /// Asks each address of the name.
 async fn members(ops: &str) -> anyhow::Result<Vec<Member>> {
     ensure!(
-        crate::config::address::split(ops).is_some(),
+        flotilla_base::config::address::split(ops).is_some(),
         "--running needs a host and a port, like node-1.example:5001"
     );
     let client = Client::new(Settings { proxies: None, ..Settings::default() })?;

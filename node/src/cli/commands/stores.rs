@@ -1,15 +1,15 @@
 //! Opens the stores for commands that run no node. They choose the primary by the rules of a node (`storage::roles`).
 
-use crate::{
-    blobstore::{self, BlobStore},
-    config::{Config, Driver},
-    lifecycle::Lifecycle,
-    storage::{
-        marker::Marker,
-        roles::{Pair, Stores, marker_of},
-    },
+use crate::storage::{
+    marker::Marker,
+    roles::{Pair, Stores, marker_of},
 };
 use anyhow::{Context as _, bail, ensure};
+use flotilla_base::{
+    config::{Config, Driver},
+    lifecycle::Lifecycle,
+};
+use flotilla_blobstore::{self as blobstore, BlobStore};
 use flotilla_proto::wire::metadata as wire;
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;

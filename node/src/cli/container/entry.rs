@@ -7,7 +7,8 @@ use super::{
     folders::Folders,
     rights::{Rights, USER},
 };
-use crate::{cli::commands, config};
+use crate::cli::commands;
+use flotilla_base::config;
 use std::{ffi::OsString, os::unix::process::CommandExt as _, path::Path, process::Command};
 
 /// Replaces this process by the one that `arguments` mean. `commands` are those of this program. Returns only after a failure.

@@ -1,10 +1,8 @@
 //! The folders that the registry writes to, and their owner.
 
 use super::rights::{Rights, USER};
-use crate::{
-    blobstore::MARKER,
-    config::{Config, Driver, Net},
-};
+use flotilla_base::config::{Config, Driver, Net};
+use flotilla_blobstore::MARKER;
 use flotilla_proto::metadata::OLD_TREE;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use std::{

@@ -1,8 +1,8 @@
 //! The health check of the image: asks the node in this container for `/readyz`.
 
 use super::env;
-use crate::config::{self, Http, Net, address};
 use anyhow::{Context as _, ensure};
+use flotilla_base::config::{self, Http, Net, address};
 use rustls::{
     ClientConfig, DigitallySignedStruct, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},

@@ -1,7 +1,7 @@
 //! The settings that `--config` and `--demo` add to the configuration of each node.
 
-use crate::config::whole_yaml;
 use anyhow::{Context as _, anyhow, ensure};
+use flotilla_base::config::whole_yaml;
 use flotilla_client::text;
 use serde_json::{Map, Value};
 use std::path::Path;

@@ -45,9 +45,9 @@ fn ports_files_and_the_bucket_are_kept_and_configurations_load() {
 
     let second = files::prepare(&options(folder.path()), 0, &Default::default()).unwrap();
     assert_eq!(second.nodes, nodes);
-    let loaded = crate::config::load(Some(&nodes[1].config), []).unwrap();
+    let loaded = flotilla_base::config::load(Some(&nodes[1].config), []).unwrap();
     assert!(loaded.notices.is_empty(), "{:?}", loaded.notices);
-    assert!(matches!(&loaded.config.storage.driver, crate::config::Driver::S3(s3) if s3.bucket == "b"));
+    assert!(matches!(&loaded.config.storage.driver, flotilla_base::config::Driver::S3(s3) if s3.bucket == "b"));
     assert!(loaded.config.storage.delete);
     let cluster = loaded.config.cluster.unwrap();
     assert_eq!((cluster.bootstrap_expect, cluster.peers.len()), (3, 3));

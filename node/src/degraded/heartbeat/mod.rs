@@ -16,10 +16,8 @@ mod writer;
 
 pub(super) use reader::{HeartbeatReader, READ_WAIT};
 
-use crate::{
-    backup::format::Place,
-    metadata::{self, View},
-};
+use crate::backup::format::Place;
+use flotilla_metadata::{self as metadata, View};
 
 /// The prefixes of the heartbeats of one cluster.
 #[derive(Clone)]

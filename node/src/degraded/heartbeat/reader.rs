@@ -1,11 +1,9 @@
 //! Watches the heartbeats in one store. It compares listings, so it needs no clock but its own.
 
 use super::Folders;
-use crate::{
-    backup::format::Place,
-    blobstore::{BlobStore, Key, Listed},
-};
+use crate::backup::format::Place;
 use anyhow::Context as _;
+use flotilla_blobstore::{BlobStore, Key, Listed};
 use flotilla_proto::wire::cluster::Beacon;
 use futures_util::{
     TryStreamExt as _,

@@ -2,11 +2,8 @@ use super::{
     HeartbeatReader,
     writer::{Duty, HeartbeatWriter, PERIOD, Subject},
 };
-use crate::{
-    backup::format::Place,
-    blobstore::{BlobStore as _, Key, memory::Memory},
-    degraded::rules::HEARTBEAT_INTERVAL,
-};
+use crate::{backup::format::Place, degraded::rules::HEARTBEAT_INTERVAL};
+use flotilla_blobstore::{BlobStore as _, Key, memory::Memory};
 use flotilla_proto::wire::cluster::Beacon;
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -3,13 +3,13 @@
 use super::{Folders, has_policy};
 use crate::{
     backup::{format::Place, write},
-    blobstore::{BlobStore, Key},
     degraded::{Outage, POLL, rules::HEARTBEAT_INTERVAL},
-    metadata::MetadataStore as _,
     storage::{marker::Role, monitor::Found, roles::StoreId, task::Task},
 };
 use anyhow::ensure;
 use bytes::Bytes;
+use flotilla_blobstore::{BlobStore, Key};
+use flotilla_metadata::MetadataStore as _;
 use flotilla_proto::wire::cluster::Beacon;
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use prost::Message as _;

@@ -1,10 +1,8 @@
 //! The same check with two stores. The node reaches no peer, so only the stores can tell it about a leader.
 
 use super::{ARCHIVE, BOUND, CURRENT, LEAVES, OWNER, SERVES, seconds};
-use crate::{
-    degraded::rules::{Facts, HEARTBEAT_INTERVAL, Reading, Verdict, decide},
-    raft::Soundness,
-};
+use crate::degraded::rules::{Facts, HEARTBEAT_INTERVAL, Reading, Verdict, decide};
+use flotilla_raft::Soundness;
 use stateright::{Checker as _, HasDiscoveries, Model, Property};
 
 const PRIMARY: usize = 0;

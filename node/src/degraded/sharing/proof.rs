@@ -3,13 +3,13 @@
 
 use crate::{
     backup::write,
-    blobstore::Key,
     degraded::{Outage, POLL, Store},
-    raft::Members,
     storage::marker,
 };
 use bytes::Bytes;
+use flotilla_blobstore::Key;
 use flotilla_proto::wire::cluster::{StoreState, store_state::Sharing};
+use flotilla_raft::Members;
 use futures_util::{FutureExt as _, future::join_all};
 use std::{
     sync::{Arc, atomic::Ordering},

@@ -1,11 +1,8 @@
 //! Foreign layers that are pushed after their manifest, at the current feature level and across the upgrade to it.
 
 use super::{HOUR, Shorten, world::*};
-use crate::{
-    gc::foreign_layers::Scan,
-    metadata::{Command, Outcome, state::invariants},
-    registry::NewManifest,
-};
+use crate::{gc::foreign_layers::Scan, registry::NewManifest};
+use flotilla_metadata::{Command, Outcome, state::invariants};
 use flotilla_proto::{metadata::CONTENT_LEVEL, oci::Digest, wire::metadata as wire};
 use serde_json::json;
 

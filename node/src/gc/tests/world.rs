@@ -3,14 +3,16 @@
 use super::super::*;
 use crate::{
     auth::{Caller, Grant, Policy, Push},
-    blobstore::{ByteStream, Deleted, Error, Key, ObjectWriter, Page, Upload, memory::Memory},
-    lifecycle::Lifecycle,
-    metadata::{self, Command, Outcome, RequestInfo, local::LocalStore},
     registry::{Chunk, Registry, Settings},
-    workers::{Report, Worker},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_base::{
+    lifecycle::Lifecycle,
+    workers::{Report, Worker},
+};
+use flotilla_blobstore::{ByteStream, Deleted, Error, Key, ObjectWriter, Page, Upload, memory::Memory};
+use flotilla_metadata::{self as metadata, Command, Outcome, RequestInfo, local::LocalStore};
 use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Algorithm, Digest};
 use futures_util::{StreamExt, stream};
@@ -232,7 +234,7 @@ pub(super) fn setup(metadata: Arc<dyn MetadataStore>, blobs: Arc<dyn BlobStore>,
         metadata,
         blobs,
         rate: usize::MAX,
-        rehash: crate::config::Rehash::Rate(1 << 20),
+        rehash: flotilla_base::config::Rehash::Rate(1 << 20),
         recount: None,
         scrub: 1_000,
         share,

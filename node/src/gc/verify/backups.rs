@@ -2,9 +2,12 @@
 //! difference, and repaired.
 
 use super::{LOOKS, PAGE, Run};
-use crate::{blobstore::BlobStore, metadata::query::Blob, rate::Rate, storage::repair::transfer::Copied};
+use crate::storage::repair::transfer::Copied;
 use anyhow::Context as _;
 use async_trait::async_trait;
+use flotilla_base::rate::Rate;
+use flotilla_blobstore::BlobStore;
+use flotilla_metadata::query::Blob;
 use flotilla_proto::{oci::Digest, wire::metadata::Segment};
 use futures_util::{StreamExt as _, stream};
 use std::{future::ready, sync::Arc};

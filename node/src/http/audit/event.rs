@@ -1,10 +1,10 @@
 use super::Who;
 use crate::{
-    audit::cut,
     auth::{Caller, robots},
-    clock,
     http::{body::Body, connection::client::Client, headers, query::Query, route::Route, v2::endpoint::Endpoint},
 };
+use flotilla_base::audit::cut;
+use flotilla_metadata::clock;
 use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag};
 use http::{Method, Response, StatusCode, header, request::Parts};
 use serde::Serialize;

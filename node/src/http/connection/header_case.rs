@@ -2,7 +2,7 @@
 //!
 //! Header names are case-insensitive, but scripts written for registry:2 often run `grep Docker-Content-Digest`.
 
-use crate::config;
+use flotilla_base::config;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum HeaderCase {

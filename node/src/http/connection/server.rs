@@ -13,16 +13,14 @@ use super::{
     watch::{Verdict, Watch},
     windows::SentAhead,
 };
-use crate::{
-    http::{
-        body::Body,
-        error::Refusal,
-        limits::{HEAD_BYTES_MAX, HEADERS_MAX, Limits, Overloaded, TARGET_BYTES_MAX},
-        metrics::Metrics,
-    },
-    lifecycle::Lifecycle,
+use crate::http::{
+    body::Body,
+    error::Refusal,
+    limits::{HEAD_BYTES_MAX, HEADERS_MAX, Limits, Overloaded, TARGET_BYTES_MAX},
+    metrics::Metrics,
 };
 use bytes::Bytes;
+use flotilla_base::lifecycle::Lifecycle;
 use futures_util::FutureExt as _;
 use http::{HeaderMap, Request, Response};
 use hyper::{

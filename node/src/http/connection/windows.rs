@@ -6,7 +6,7 @@
 //! hyper's adaptive window is not used, because it lets one stream fill the window of the connection. An upload that waits for spill
 //! space would then stop those that could free it.
 
-use crate::limits::{Admission, CONNECTION_BYTES};
+use flotilla_base::limits::{Admission, CONNECTION_BYTES};
 use std::time::Duration;
 
 /// A window grows by [`CONNECTION_BYTES`] for each such time in a round trip, which allows about 100 MB/s.
@@ -41,7 +41,7 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::{Class, Pass};
+    use flotilla_base::limits::{Class, Pass};
 
     fn mib(admission: &Admission, round_trip_ms: u64) -> u32 {
         Window::choose(admission, Duration::from_millis(round_trip_ms)).bytes() >> 20

@@ -1,7 +1,7 @@
 //! Request metrics under the names of distribution (registry:2), for existing dashboards.
 
 use super::requests::{ENDPOINTS, METHODS, Requests};
-use crate::telemetry::Counts;
+use flotilla_base::telemetry::Counts;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, NoLabelSet},
@@ -97,7 +97,7 @@ impl Collector for Names {
 #[cfg(test)]
 mod tests {
     use super::super::{Answered, Metrics};
-    use crate::telemetry::exposition::{Format, page};
+    use flotilla_base::telemetry::exposition::{Format, page};
     use http::Method;
     use prometheus_client::registry::Registry;
     use std::time::Duration;

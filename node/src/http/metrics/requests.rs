@@ -2,7 +2,7 @@
 //! has a fixed cell for each endpoint and method, so counting needs no map and allocates only when a cell is first used.
 
 use super::Answered;
-use crate::telemetry::Tally;
+use flotilla_base::telemetry::Tally;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet},

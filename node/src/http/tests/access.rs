@@ -1,12 +1,16 @@
 //! Tests of permissions, as a table. Tokens are checked by a verifier that accepts their claims without a signature.
 
 use super::*;
-use crate::auth::token::{Claims, TokenError};
-use crate::auth::{Caller, Htpasswd, Passwords, Policy, Realm, Resource, Right, Rule, Signer, Tokens, Verify, Who};
-use crate::metadata::{self, Outcome, RequestInfo, View};
-use crate::registry::Source;
+use crate::{
+    auth::{
+        Caller, Htpasswd, Passwords, Policy, Realm, Resource, Right, Rule, Signer, Tokens, Verify, Who,
+        token::{Claims, TokenError},
+    },
+    registry::Source,
+};
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use flotilla_metadata::{self as metadata, Outcome, RequestInfo, View};
 use std::io::Write;
 use tokio::time::Instant;
 

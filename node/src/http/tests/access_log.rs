@@ -2,7 +2,7 @@
 
 use super::outside::noted;
 use super::*;
-use crate::telemetry::LogWriter;
+use flotilla_base::telemetry::LogWriter;
 use parking_lot::Mutex;
 use std::{io::Write, time::Duration};
 use tokio::io::AsyncWriteExt;

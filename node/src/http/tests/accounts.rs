@@ -11,20 +11,17 @@ use super::{
     web::{OURS, sign_in},
     *,
 };
-use crate::metadata::state::change_cluster;
-use crate::{
-    auth::{
-        Policy, Workloads,
-        robots::Manager,
-        token::own::{Issuer, Settings as TokenSettings},
-    },
-    config,
-    metadata::state::{hand_over, invariants},
+use crate::auth::{
+    Policy, Workloads,
+    robots::Manager,
+    token::own::{Issuer, Settings as TokenSettings},
 };
 use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
+use flotilla_base::config;
+use flotilla_metadata::state::{change_cluster, hand_over, invariants};
 use flotilla_proto::{
     admin::access::{CreateRobot, RotateRobot},
     metadata::FEATURE_LEVEL,

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::auth::{Htpasswd, Passwords, Policy, Right, Rule, Who};
-use crate::config;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use flotilla_base::config;
 use prometheus_client::registry::Registry as MetricsRegistry;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

@@ -3,13 +3,13 @@
 use super::*;
 use crate::{
     auth::Grant,
-    blobstore, config,
     proxy::{self, Eviction, Limits, Names, Nodes, Parts, Proxy, Tagging},
-    raft::{Content, Handler},
     registry::workers::pulls::LastPulls,
-    workers::Worker,
 };
+use flotilla_base::{config, workers::Worker};
+use flotilla_blobstore as blobstore;
 use flotilla_proto::oci::RepositoryName;
+use flotilla_raft::{Content, Handler};
 use futures_util::{FutureExt as _, StreamExt as _, future::join_all, stream};
 use parking_lot::Mutex;
 use std::{io, time::Duration};

@@ -4,10 +4,8 @@ use super::{
     accounts::{Stage, basic},
     *,
 };
-use crate::{
-    admin::Desk,
-    metadata::{Outcome, state::invariants},
-};
+use crate::admin::Desk;
+use flotilla_metadata::{Outcome, state::invariants};
 use flotilla_proto::admin::keeping::Rollback;
 use serde_json::{Value, json};
 use std::time::Duration;

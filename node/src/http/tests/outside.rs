@@ -2,13 +2,11 @@
 //! untrusted proxies.
 
 use super::*;
-use crate::{
-    config,
-    http::{
-        AccessLog, Origins,
-        connection::{client::Connection, server::Settings as Listener},
-    },
+use crate::http::{
+    AccessLog, Origins,
+    connection::{client::Connection, server::Settings as Listener},
 };
+use flotilla_base::config;
 use http::{HeaderMap, Uri};
 
 /// The test clients connect from these addresses.

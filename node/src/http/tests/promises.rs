@@ -2,7 +2,7 @@
 //! only few log entries.
 
 use super::*;
-use crate::metadata::{Outcome, View};
+use flotilla_metadata::{Outcome, View};
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3_600);

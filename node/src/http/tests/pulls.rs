@@ -1,6 +1,6 @@
 use super::*;
-use crate::metadata::{Error, Outcome, RequestInfo, View};
 use async_trait::async_trait;
+use flotilla_metadata::{Error, Outcome, RequestInfo, View};
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,

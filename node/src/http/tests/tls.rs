@@ -1,13 +1,11 @@
 //! Tests of TLS on the public address, also with clients that send plain HTTP.
 
 use super::*;
-use crate::{
-    config::{HttpTls, TlsVersion},
-    http::connection::{
-        server::Settings as Listener,
-        tls::{self, Acceptor, Reloader},
-    },
+use crate::http::connection::{
+    server::Settings as Listener,
+    tls::{self, Acceptor},
 };
+use flotilla_base::config::{HttpTls, TlsVersion};
 use std::{path::PathBuf, time::Duration};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
@@ -20,7 +18,7 @@ pub(super) struct Secure {
 /// TLS settings for a certificate file and a key file.
 pub(super) fn config(certificate: PathBuf, key: PathBuf, minimum: TlsVersion) -> HttpTls {
     HttpTls {
-        certificate: crate::config::ServerCertificate::Files { chain: certificate, key },
+        certificate: flotilla_base::config::ServerCertificate::Files { chain: certificate, key },
         minimum,
         http2: true,
         suites: None,
@@ -40,13 +38,13 @@ async fn secured(settings: impl FnOnce(HttpTls) -> HttpTls) -> Secure {
     std::fs::write(&key, signed.signing_key.serialize_pem()).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(signed.cert.der().clone()).unwrap();
-    let reloader = Reloader::open(
+    let reloader = crate::http::connection::tls::load(
         settings(config(certificate, key, TlsVersion::Tls12)),
         Default::default(),
         tls::Metrics::default(),
     )
     .unwrap();
-    serving(reloader.acceptor(), roots).await
+    serving(crate::http::connection::tls::Acceptor::new(&reloader), roots).await
 }
 
 /// Starts a registry with TLS, for clients that trust `roots`. URLs in its responses are absolute.
@@ -56,7 +54,8 @@ pub(super) async fn serving(acceptor: Acceptor, roots: rustls::RootCertStore) ->
     let blobs = Arc::new(cluster.blobs.clone());
     let registry = Registry::new(shared, blobs, cluster.lifecycle.clone(), Settings::default());
     let metrics = Metrics::new(&mut prometheus_client::registry::Registry::default());
-    let http = crate::config::from_yaml("{storage: filesystem, http: {relativeurls: false}}", []).unwrap().config.http;
+    let http =
+        flotilla_base::config::from_yaml("{storage: filesystem, http: {relativeurls: false}}", []).unwrap().config.http;
     let setup = Setup::new(registry, cluster.readiness.subscribe(), metrics);
     let front = super::front_of(Setup { origins: crate::http::Origins::from(&http), ..setup });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

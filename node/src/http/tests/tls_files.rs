@@ -4,10 +4,8 @@ use super::{
     tls::{GET, Secure, config, serving},
     *,
 };
-use crate::{
-    config::{ClientCertificates, HttpTls, TlsVersion},
-    http::connection::tls::{Metrics, Reloader, check},
-};
+use crate::http::connection::tls::{Metrics, check};
+use flotilla_base::config::{ClientCertificates, HttpTls, TlsVersion};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::{
     ClientConfig, RootCertStore,
@@ -37,8 +35,11 @@ impl Files {
     /// Error message for a pair of files; empty if the files are valid.
     fn mistake(&self, certificate: &str, key: &str) -> String {
         let (certificate, key) = (self.write("certificate", certificate), self.write("key", key));
-        let opened =
-            Reloader::open(config(certificate, key, TlsVersion::Tls12), Default::default(), Metrics::default());
+        let opened = crate::http::connection::tls::load(
+            config(certificate, key, TlsVersion::Tls12),
+            Default::default(),
+            Metrics::default(),
+        );
         opened.map_or_else(|error| format!("{error:#}"), |_| String::new())
     }
 }
@@ -129,7 +130,10 @@ fn what_is_wrong_with_the_files_is_said_in_words_and_shows_nothing_of_a_key() {
         }
     }
     let missing = config("/nowhere/c.pem".into(), "/nowhere/k.pem".into(), TlsVersion::Tls12);
-    let said = format!("{:#}", Reloader::open(missing, Default::default(), Metrics::default()).err().unwrap());
+    let said = format!(
+        "{:#}",
+        crate::http::connection::tls::load(missing, Default::default(), Metrics::default()).err().unwrap()
+    );
     assert!(said.starts_with("/nowhere/c.pem: "), "{said}");
 }
 
@@ -214,8 +218,8 @@ async fn clients_are_let_in_by_their_certificates() {
     let [own, friends, strangers] = ["own", "friends", "strangers"].map(Authority::new);
     for required in [true, false] {
         let tls = own.server(&files, &[&own, &friends], required);
-        let reloader = Reloader::open(tls, Default::default(), Metrics::default()).unwrap();
-        let secure = serving(reloader.acceptor(), own.roots()).await;
+        let reloader = crate::http::connection::tls::load(tls, Default::default(), Metrics::default()).unwrap();
+        let secure = serving(crate::http::connection::tls::Acceptor::new(&reloader), own.roots()).await;
         for (shown, admitted) in [
             (None, !required),
             (Some(own.sign("a")), true),
@@ -235,8 +239,9 @@ async fn authorities_of_clients_are_read_again() {
     let files = Files::new();
     let [own, friends] = ["own", "friends"].map(Authority::new);
     let mut reloader =
-        Reloader::open(own.server(&files, &[&own], true), Default::default(), Metrics::default()).unwrap();
-    let secure = serving(reloader.acceptor(), own.roots()).await;
+        crate::http::connection::tls::load(own.server(&files, &[&own], true), Default::default(), Metrics::default())
+            .unwrap();
+    let secure = serving(crate::http::connection::tls::Acceptor::new(&reloader), own.roots()).await;
     assert!(asked(&secure, own.roots(), Some(friends.sign("a"))).await.is_none());
     files.write("ca0.pem", &friends.0.pem());
     reloader.look().await;
@@ -251,8 +256,8 @@ async fn only_the_chosen_suites_are_spoken() {
     let chosen =
         |suites: &[u16]| HttpTls { suites: Some(suites.to_vec()), clients: None, ..own.server(&files, &[], false) };
     let spoken = async |tls: HttpTls, version| {
-        let reloader = Reloader::open(tls, Default::default(), Metrics::default()).unwrap();
-        let secure = serving(reloader.acceptor(), own.roots()).await;
+        let reloader = crate::http::connection::tls::load(tls, Default::default(), Metrics::default()).unwrap();
+        let secure = serving(crate::http::connection::tls::Acceptor::new(&reloader), own.roots()).await;
         let client = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_protocol_versions(&[version])
             .unwrap()

@@ -4,10 +4,8 @@ use super::{
     tls::{GET, Secure, config, serving},
     *,
 };
-use crate::{
-    config::TlsVersion,
-    http::connection::tls::{Look, Metrics, Reloader},
-};
+use crate::http::connection::tls::{Look, Metrics, Reloader};
+use flotilla_base::config::TlsVersion;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use std::{os::unix::fs::symlink, path::Path};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -47,11 +45,15 @@ impl Renewed {
         place(dir.path(), &first);
         let mut figures = prometheus_client::registry::Registry::default();
         let tls = config(dir.path().join("tls.crt"), dir.path().join("tls.key"), TlsVersion::Tls12);
-        let reloader =
-            Reloader::open(tls, Default::default(), Metrics::new(&mut figures, "flotilla_http_tls")).unwrap();
+        let reloader = crate::http::connection::tls::load(
+            tls,
+            Default::default(),
+            Metrics::new(&mut figures, "flotilla_http_tls"),
+        )
+        .unwrap();
         let mut roots = rustls::RootCertStore::empty();
         roots.add(authority.der().clone()).unwrap();
-        let secure = serving(reloader.acceptor(), roots).await;
+        let secure = serving(crate::http::connection::tls::Acceptor::new(&reloader), roots).await;
         (Self { dir, authority, reloader, figures, secure }, first)
     }
 

@@ -13,7 +13,8 @@ use super::{
     accounts::{Stage, basic},
     *,
 };
-use crate::{admin::Desk, metadata::state::invariants};
+use crate::admin::Desk;
+use flotilla_metadata::state::invariants;
 use flotilla_proto::{
     admin::access::Plan,
     metadata::{FEATURE_LEVEL, SAFE_ACCESS_LEVEL},

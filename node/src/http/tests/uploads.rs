@@ -1,6 +1,6 @@
 use super::*;
-use crate::blobstore::{self, ByteStream, Deleted, Key, ObjectWriter, Page, Upload};
 use async_trait::async_trait;
+use flotilla_blobstore::{self as blobstore, ByteStream, Deleted, Key, ObjectWriter, Page, Upload};
 use std::{ops::Range, time::Duration};
 use tokio::{io::AsyncWriteExt, sync::Semaphore};
 

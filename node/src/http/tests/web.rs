@@ -4,7 +4,8 @@ use super::{
     access::{access, seed},
     *,
 };
-use crate::{admin::Desk, auth::Logins, browse::Browser, config::Served, http::Web, ui::assets};
+use crate::{admin::Desk, auth::Logins, browse::Browser, http::Web, ui::assets};
+use flotilla_base::config::Served;
 use std::time::Duration;
 
 pub(super) const OURS: (&str, &str) = ("sec-fetch-site", "same-origin");

@@ -1,7 +1,6 @@
 use super::{Context, blocks, deleted, empty, mark_degraded};
 use crate::{
     auth::{Grant, Pull},
-    blobstore::ByteStream,
     http::{
         Client,
         body::Body,
@@ -17,6 +16,7 @@ use crate::{
     stateless::{RemoteBlob, protocol::Wants},
     webhooks::Pulled,
 };
+use flotilla_blobstore::ByteStream;
 use flotilla_proto::oci::{Digest, ErrorCode, RepositoryName};
 use futures_util::{StreamExt, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};

@@ -3,8 +3,6 @@
 use super::{Context, blobs::Source, empty};
 use crate::{
     auth::{Grant, Pull},
-    blobstore::ByteStream,
-    checksums,
     http::{Client, Front, admission, body::Body, error::Error, headers, range::Wanted, v2::endpoint::PathError},
     proxy,
     registry::{self, Blob},
@@ -13,6 +11,7 @@ use crate::{
         protocol::{self, BlocksTarget, CHECKSUM, OBJECT_OFFSET, OFFER, Offer, Part, STATELESS, Sharing, Wants},
     },
 };
+use flotilla_blobstore::{ByteStream, checksums};
 use flotilla_proto::{
     oci::{Digest, ErrorCode},
     wire::metadata as wire,

@@ -20,12 +20,12 @@ use super::origin::Origin;
 use super::request_info;
 use crate::{
     auth::{Caller, Grant, Kind, Listing, Pull},
-    metadata::RequestInfo,
     proxy::{Image, Proxy},
     registry::Deleted,
     webhooks::Pulled,
 };
 use endpoint::Endpoint;
+use flotilla_metadata::RequestInfo;
 use flotilla_proto::oci::RepositoryName;
 use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use std::time::Duration;

@@ -17,9 +17,9 @@ use crate::{
         route::is_read,
         v2::endpoint::PathError,
     },
-    metadata::backup,
     ui::assets::OPENAPI,
 };
+use flotilla_metadata::backup;
 use http::{Method, Response};
 use serde::Deserialize;
 use std::collections::BTreeMap;

@@ -8,7 +8,6 @@ use crate::{
     admin::{IfPresent, storage::untagged_removal},
     auth::{Caller, Delete, Denied, Grant, Kind, Pull, Right, Role},
     browse::{Download, Found, Selection},
-    config::address,
     http::{
         Front, Origin,
         audit::{self, Act, Who},
@@ -27,6 +26,7 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use flotilla_base::config::address;
 use flotilla_proto::{
     browse::Order,
     oci::{Digest, Reference, RepositoryName},

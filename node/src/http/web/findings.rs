@@ -7,10 +7,10 @@ use super::{
 use crate::{
     auth::{Caller, Grant, Listing, Role},
     browse::{Filter, Selection},
-    clock,
     http::{body::Body, error::Error, query::Query},
     ui::{Frame, findings, ranking},
 };
+use flotilla_metadata::clock;
 use flotilla_proto::{
     admin::findings::{Grouping, ROWS_MAX, SearchFindings},
     oci::{Digest, RepositoryName},

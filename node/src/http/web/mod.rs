@@ -27,7 +27,8 @@ mod users;
 pub(super) use call::Call;
 
 use super::{body::Body, front::Setup, headers, origin::Origin, route::Route};
-use crate::{admin::Desk, auth::Logins, browse::Browser, config::Served};
+use crate::{admin::Desk, auth::Logins, browse::Browser};
+use flotilla_base::config::Served;
 use flotilla_proto::admin::Status;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Response, StatusCode, header, request::Parts};

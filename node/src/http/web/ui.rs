@@ -18,10 +18,10 @@ use crate::{
         route::is_read,
         v2::endpoint::PathError,
     },
-    metadata::backup,
     registry,
     ui::{Frame, admin::Section, assets, confirmation, forms, logins, manual, overview, own_access, password, robots},
 };
+use flotilla_metadata::backup;
 use flotilla_proto::{
     admin::{namespaces::namespace_of, overview::GetOverview, own_access::GetOwnAccess},
     oci::RepositoryName,

@@ -1,7 +1,7 @@
 //! Tells a rejected password from a missing permission. A rejected one is rarely sent again, because registries lock the account.
 
 use super::{ANSWER_MAX, Error, Upstream, is_blocked};
-use crate::config::Login;
+use flotilla_base::config::Login;
 use flotilla_client as client;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};

@@ -4,8 +4,8 @@ use super::{
     Error, Image, Upstream,
     limits::{Kind, LONG, LONGEST, Refused, Scope},
 };
-use crate::{clock::millis, metadata::View};
 use flotilla_client::error::Refusal;
+use flotilla_metadata::{View, clock::millis};
 use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,11 +1,9 @@
 //! Outages of an upstream, on a paused clock and without connections.
 
 use super::*;
-use crate::{
-    metadata::local::LocalStore,
-    proxy::{Names, Place, retry_while_away},
-};
+use crate::proxy::{Names, Place, retry_while_away};
 use flotilla_client::error::{OciError, Refusal};
+use flotilla_metadata::local::LocalStore;
 use http::{Method, StatusCode};
 use std::future::{pending, ready};
 use tokio::time::sleep;

@@ -10,12 +10,12 @@ use super::{
 };
 use crate::{
     auth::{Grant, Pull},
-    metadata::{self, ByNamespace, View, query::RepositoryId},
     registry::Error,
     trust::{self, InForce, findings, names, signatures::Signers},
 };
 use bytes::Bytes;
 use flotilla_client::text::visible;
+use flotilla_metadata::{self as metadata, ByNamespace, View, query::RepositoryId};
 use flotilla_proto::{
     oci::{Digest, RepositoryName},
     time::rfc3339,

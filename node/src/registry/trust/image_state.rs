@@ -6,12 +6,12 @@ use super::{
 };
 use crate::{
     auth::{Grant, Pull},
-    metadata::query::RepositoryId,
     registry::{Error, documents::platform_name},
     retention::runs_in,
     trust::{InForce, findings, signatures::Signers},
 };
 use flotilla_client::{text::visible, words::short};
+use flotilla_metadata::query::RepositoryId;
 use flotilla_proto::{
     admin::namespaces::of_document,
     browse::Time,

@@ -3,7 +3,7 @@
 //! Most findings occur in many reports, so each is kept once. Every search reads the reports in the same order, and evicting the
 //! oldest would always drop the one that is needed next. So a full cache takes no more, until unused reports have gone.
 
-use crate::metadata::{Error, View};
+use flotilla_metadata::{Error, View};
 use flotilla_proto::{oci::Digest, trust::Finding};
 use parking_lot::Mutex;
 use std::{

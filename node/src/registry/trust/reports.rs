@@ -17,10 +17,10 @@ use super::{
 };
 use crate::{
     auth::{Grant, Pull, Scan, Scope},
-    metadata::{View, query::RepositoryId},
     registry::{Blob, Error},
     trust::{findings, names, report::Report},
 };
+use flotilla_metadata::{View, query::RepositoryId};
 use flotilla_proto::{
     browse::Time,
     metadata::HOUR_MS,

@@ -6,12 +6,12 @@
 use super::TrustService;
 use crate::{
     auth::{Grant, Scope},
-    metadata::{View, query::RepositoryId},
     registry::{
         Error,
         walk::{Place, Walk},
     },
 };
+use flotilla_metadata::{View, query::RepositoryId};
 use flotilla_proto::{
     metadata::HOUR_MS,
     oci::Digest,

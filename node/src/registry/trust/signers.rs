@@ -4,10 +4,10 @@
 use super::TrustService;
 use crate::{
     auth::{Grant, Pull},
-    metadata::{View, query::RepositoryId},
     registry::Error,
     trust::signatures::{self, BUNDLE, Claim, Signers},
 };
+use flotilla_metadata::{View, query::RepositoryId};
 use flotilla_proto::oci::{Digest, content::Kind, cosign};
 use futures_util::{StreamExt as _, stream};
 use quick_cache::sync::Cache;

@@ -3,13 +3,13 @@
 use super::{TrustService, gate::YOUNG_MS};
 use crate::{
     auth::Grant,
-    metadata::ByNamespace,
     registry::{
         Error,
         walk::{Place, Walk},
     },
     trust::InForce,
 };
+use flotilla_metadata::ByNamespace;
 use flotilla_proto::{
     trust::{Blocks, Outcome},
     wire::metadata as wire,

@@ -1,10 +1,8 @@
 //! Finds the images that have become blocked, for the endpoints and webhooks that subscribe to that.
 
-use crate::{
-    registry::Registry,
-    workers::{Report, Worker},
-};
+use crate::registry::Registry;
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 

@@ -1,12 +1,12 @@
 //! Merges the blobs that this node has queued, one at a time. `registry::merge` says why and how.
 
-use crate::{
-    rate::Rate,
-    registry::{Body, BodyError, Registry},
-    workers::{Report, Scope, Worker},
-};
+use crate::registry::{Body, BodyError, Registry};
 use anyhow::Context as _;
 use async_trait::async_trait;
+use flotilla_base::{
+    rate::Rate,
+    workers::{Report, Scope, Worker},
+};
 use flotilla_proto::wire::metadata::GcMode;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use std::{sync::Arc, time::Duration};

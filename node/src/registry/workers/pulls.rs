@@ -1,12 +1,12 @@
 //! Records which manifests were pulled, so that no pull has to.
 
-use crate::{
+use crate::registry::Registry;
+use async_trait::async_trait;
+use flotilla_base::{
     config,
-    metadata::Error,
-    registry::Registry,
     workers::{Report, Scope, Worker},
 };
-use async_trait::async_trait;
+use flotilla_metadata::Error;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 

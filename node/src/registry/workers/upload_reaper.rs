@@ -1,10 +1,8 @@
 //! Ends expired upload sessions. The workers in `gc` then delete their objects.
 
-use crate::{
-    metadata::MetadataStore,
-    workers::{Report, Worker},
-};
 use async_trait::async_trait;
+use flotilla_base::workers::{Report, Worker};
+use flotilla_metadata::MetadataStore;
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -41,12 +39,12 @@ mod tests {
     use super::*;
     use crate::{
         auth::{Caller, Policy},
-        blobstore::memory::Memory,
-        lifecycle::Lifecycle,
-        metadata::{Command, local::LocalStore},
         registry::{Chunk, Registry, Settings},
     };
     use bytes::Bytes;
+    use flotilla_base::lifecycle::Lifecycle;
+    use flotilla_blobstore::memory::Memory;
+    use flotilla_metadata::{Command, local::LocalStore};
     use flotilla_proto::oci::Algorithm;
     use futures_util::{StreamExt, stream};
     use std::time::Duration;

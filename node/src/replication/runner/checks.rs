@@ -1,16 +1,15 @@
 //! The times of a rule's checks, and what follows from their results. A check is a task of the queue only while it fails, so a
 //! rule at rest seldom writes to the log.
 
+use super::super::selection::Selection as _;
 use super::{Job, RuleRun, cut};
-use crate::{
-    metadata::state::sites::is_home,
-    replication::{
-        check::{Check, Checked, Memory},
-        link::Pairings,
-        sites::pairing::begin_epoch,
-    },
+use crate::replication::{
+    check::{Check, Checked, Memory},
+    link::Pairings,
+    sites::pairing::begin_epoch,
 };
 use flotilla_client::transfer::Error;
+use flotilla_metadata::state::sites::is_home;
 use flotilla_proto::wire::metadata::{self as wire, SiteRole, TaskState};
 use std::{sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::Instant};

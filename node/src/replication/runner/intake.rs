@@ -1,10 +1,8 @@
 //! Turns changed settings, events and the orders of operators into jobs.
 
 use super::{Job, RuleRun, TASKS_MAX};
-use crate::{
-    clock::millis,
-    metadata::{self, View, state::sites::is_home},
-};
+use crate::replication::selection::Selection as _;
+use flotilla_metadata::{self as metadata, View, clock::millis, state::sites::is_home};
 use flotilla_proto::{
     metadata::{CONTENT_LEVEL, HOUR_MS, WORK_MAX},
     oci::{Digest, Reference, RepositoryName, attachment::named_after},

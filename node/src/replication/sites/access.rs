@@ -3,10 +3,10 @@
 use super::{Sites, Visitor, names};
 use crate::{
     auth::{Policy, Role},
-    metadata::{View, state::sites::is_home},
     registry::Error,
 };
 use bytes::Bytes;
+use flotilla_metadata::{View, state::sites::is_home};
 use flotilla_proto::{
     metadata::{CONTENT_LEVEL, SAFE_ACCESS_LEVEL, WORK_MAX, changes::Change},
     wire::{metadata as wire, site},

@@ -3,7 +3,8 @@
 //! Single deletions arrive on their own, and may be held. Without this step, the next owners would find the former team's images.
 
 use super::{Sites, Visitor};
-use crate::{auth::Delete, metadata::state::sites::applies_to, registry::Error};
+use crate::{auth::Delete, registry::Error};
+use flotilla_metadata::state::sites::applies_to;
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
 
 /// A repository that this site has got this long after the deletion may still be a late copy of a deleted one. If it is in fact one

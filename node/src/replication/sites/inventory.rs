@@ -3,10 +3,10 @@
 use super::{MALFORMED, Sites, parse, source_name};
 use crate::{
     auth::{Grant, Pull},
-    metadata::{self, View, query::RepositoryId, state::holds::Holds},
     registry::Error,
     retention::Rules,
 };
+use flotilla_metadata::{self as metadata, View, query::RepositoryId, state::holds::Holds};
 use flotilla_proto::{
     metadata::WORK_MAX,
     oci::{Digest, Reference, Tag, attachment},

@@ -33,14 +33,14 @@ pub(crate) use takeover::is_paused_for_lost_home;
 
 use crate::{
     auth::{ANONYMOUS, Caller, Delete, Grant, Kind, Policy, Pull, Push, Right, Role, Scan},
-    metadata::{
-        RequestInfo,
-        state::sites::{SOURCE_PREFIX, has_ended},
-    },
     registry::{Error, Registry},
     retention::{self, running::RunningImages},
 };
 use bytes::Bytes;
+use flotilla_metadata::{
+    RequestInfo,
+    state::sites::{SOURCE_PREFIX, has_ended},
+};
 use flotilla_proto::metadata::PREVIOUS_RELEASE;
 use flotilla_proto::{
     admin::running::IMAGES_MAX,

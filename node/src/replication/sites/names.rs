@@ -2,11 +2,9 @@
 //! rights, do not pass to a namesake there.
 
 use super::Sites;
-use crate::{
-    metadata::{View, query::Account},
-    registry::Error,
-};
+use crate::registry::Error;
 use bytes::Bytes;
+use flotilla_metadata::{View, query::Account};
 use flotilla_proto::{
     metadata::{ACCOUNT_NAMES_MAX, WORK_MAX},
     wire::{metadata as wire, site::BoundNames},

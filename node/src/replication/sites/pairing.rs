@@ -4,14 +4,10 @@
 //! copy, the rule begins a new epoch. A forced move begins one at once. A site that sees a higher epoch takes the other role.
 
 use super::{MALFORMED, Sites, Visitor, are_patterns, is_label, is_pairing_of, permission::needed_right, source_name};
-use crate::{
-    auth::Caller,
-    metadata::{
-        self, View,
-        state::sites::{has_ended, is_home, is_own},
-    },
-    registry::Error,
-    retention::running::RunningImages,
+use crate::{auth::Caller, registry::Error, retention::running::RunningImages};
+use flotilla_metadata::{
+    self as metadata, View,
+    state::sites::{has_ended, is_home, is_own},
 };
 use flotilla_proto::{
     metadata::HOUR_MS,

@@ -6,11 +6,11 @@
 use super::Visitor;
 use crate::{
     auth::{Lookup, Policy, Right, covers},
-    metadata::{
-        View,
-        state::sites::{applies_to, is_home, is_own},
-    },
     registry::Error,
+};
+use flotilla_metadata::{
+    View,
+    state::sites::{applies_to, is_home, is_own},
 };
 use flotilla_proto::wire::{
     metadata::{self as wire, Admission, SiteRole},

@@ -3,11 +3,11 @@
 use super::{Depth, MALFORMED, Sites, Visitor, access, are_patterns, names, parse, source_name};
 use crate::{
     auth::{Pull, Scan, matches},
-    metadata::{
-        self, View,
-        state::{holds::Holds, sites::is_home},
-    },
     registry::Error,
+};
+use flotilla_metadata::{
+    self as metadata, View,
+    state::{holds::Holds, sites::is_home},
 };
 use flotilla_proto::{
     admin::running::IMAGES_MAX,

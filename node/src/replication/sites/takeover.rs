@@ -2,13 +2,11 @@
 //! operator, as after a restore.
 
 use super::Sites;
-use crate::{
-    frozen_text::LOST_HOME,
-    metadata::{
-        View,
-        state::sites::{applies_to, has_ended, is_home, is_own},
-    },
-    registry::Error,
+use crate::registry::Error;
+use flotilla_base::frozen_text::LOST_HOME;
+use flotilla_metadata::{
+    View,
+    state::sites::{applies_to, has_ended, is_home, is_own},
 };
 use flotilla_proto::{
     admin::replication::TakeoverPlan,

@@ -9,7 +9,7 @@ mod shapes;
 mod world;
 
 use super::*;
-use crate::metadata::{Command, Outcome};
+use flotilla_metadata::{Command, Outcome};
 use std::sync::Arc;
 use world::*;
 

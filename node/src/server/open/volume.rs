@@ -1,6 +1,6 @@
 //! Finds data directories that are lost with their container.
 
-use crate::config::{Config, Driver};
+use flotilla_base::config::{Config, Driver};
 use std::{env, fs, path::Path};
 use tracing::warn;
 

@@ -1,16 +1,14 @@
 //! Looks for what makes blobs unreadable although the store answers: lifecycle rules, and cold storage classes.
 
 use super::{Found, Monitors};
-use crate::{
-    blobstore::{BlobStore, Error},
-    metadata::MetadataStore as _,
-    raft::RaftStore,
-    storage::{
-        repair::comparison::sample_refusal,
-        roles::StoreId,
-        task::{Task, retry},
-    },
+use crate::storage::{
+    repair::comparison::sample_refusal,
+    roles::StoreId,
+    task::{Task, retry},
 };
+use flotilla_blobstore::{BlobStore, Error};
+use flotilla_metadata::MetadataStore as _;
+use flotilla_raft::RaftStore;
 use std::{convert::Infallible, time::Duration};
 use tokio::time::sleep;
 use tracing::{info, warn};

@@ -8,15 +8,13 @@ mod owner;
 
 pub(crate) use owner::{Found, look, place_of, unmarked};
 
-use crate::{
-    raft::{ClusterState, RaftStore},
-    storage::{
-        marker::Marker,
-        roles::{StoreId, Stores},
-    },
+use crate::storage::{
+    marker::Marker,
+    roles::{StoreId, Stores},
 };
 use anyhow::anyhow;
 use flotilla_proto::{admin::Remedy, wire::metadata as wire};
+use flotilla_raft::{ClusterState, RaftStore};
 use futures_util::future::{join, join_all};
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 use tokio::{

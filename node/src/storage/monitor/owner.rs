@@ -2,9 +2,9 @@
 
 use crate::{
     backup::{format::Place, lineage},
-    blobstore::BlobStore,
     storage::marker::Marker,
 };
+use flotilla_blobstore::BlobStore;
 use flotilla_proto::wire::metadata as wire;
 
 /// The marker, as a node with metadata sees it.

@@ -1,12 +1,10 @@
 //! Compares the objects that a state records with the listing of a store, one page at a time.
 
 use super::transfer::key_of;
-use crate::{
-    blobstore::{BlobStore, Error, Key},
-    metadata::{View, query::LiveObject},
-    storage::integrity::diagnose,
-};
+use crate::storage::integrity::diagnose;
 use anyhow::Context as _;
+use flotilla_blobstore::{BlobStore, Error, Key};
+use flotilla_metadata::{View, query::LiveObject};
 use flotilla_proto::metadata::OLD_TREE;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::spawn_blocking;

@@ -6,18 +6,15 @@ use super::{
     run_all,
     transfer::{self, Copied, key_of},
 };
-use crate::{
-    blobstore::{BlobStore, Error, read_objects},
-    checksums::Renewal,
-    metadata::{
-        MetadataStore,
-        query::{Blob, LiveObject},
-    },
-    rate::Rate,
-    storage::{integrity::diagnose, marker::ensure_ours},
-};
+use crate::storage::{integrity::diagnose, marker::ensure_ours};
 use anyhow::ensure;
 use bytes::Bytes;
+use flotilla_base::rate::Rate;
+use flotilla_blobstore::{BlobStore, Error, checksums::Renewal, read_objects};
+use flotilla_metadata::{
+    MetadataStore,
+    query::{Blob, LiveObject},
+};
 use flotilla_proto::{
     oci::{Digest, Hasher},
     wire::metadata::{self as wire, Segment},

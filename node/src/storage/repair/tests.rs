@@ -5,16 +5,15 @@ use super::{
 };
 use crate::{
     auth::{Caller, Policy},
-    blobstore::{BlobStore, Key, contract, memory::Memory},
-    lifecycle::Lifecycle,
-    metadata::{Command, MetadataStore as _, local::LocalStore, query::Blob},
-    rate::Rate,
     registry::{Chunk, Registry, Settings},
     storage::{
         marker::Marker,
         roles::{Stores, tests::two},
     },
 };
+use flotilla_base::{lifecycle::Lifecycle, rate::Rate};
+use flotilla_blobstore::{BlobStore, Key, memory::Memory, testing};
+use flotilla_metadata::{Command, MetadataStore as _, local::LocalStore, query::Blob};
 use flotilla_proto::{
     metadata::MINIMUM_LEVEL,
     oci::{Algorithm, Digest},
@@ -78,10 +77,10 @@ impl World {
         for (store, object) in [(&world.primary, in_primary), (&world.secondary, in_secondary)] {
             store.delete(vec![key.clone()]).await;
             match object {
-                Object::Intact => contract::put(store, &key, LAYER).await,
-                Object::Damaged => contract::put(store, &key, b"lazer").await,
+                Object::Intact => testing::put(store, &key, LAYER).await,
+                Object::Damaged => testing::put(store, &key, b"lazer").await,
                 Object::Unreadable => {
-                    contract::put(store, &key, LAYER).await;
+                    testing::put(store, &key, LAYER).await;
                     store.break_reads([key.clone()]);
                 }
                 Object::Refused => store.refuse([key.clone()]),
@@ -133,7 +132,7 @@ async fn a_blob_is_lost_only_if_no_store_has_it() {
             assert_eq!(result.is_err(), is_refused, "{case}: {result:?}");
             assert_eq!(world.blob().suspect, !is_refused && in_secondary != Intact, "{case}");
             if !is_refused && in_secondary == Intact {
-                assert_eq!(contract::get(&world.primary, &world.key(), 0..5).await.unwrap(), LAYER, "{case}");
+                assert_eq!(testing::get(&world.primary, &world.key(), 0..5).await.unwrap(), LAYER, "{case}");
             }
         }
     }
@@ -151,13 +150,13 @@ async fn a_repair_that_cannot_be_read_back_fails_and_stays_queued() {
         world.primary.lose_overwrites(false);
         assert!(!world.heal_or_mark().await.unwrap());
         assert_eq!(world.stores.damaged(), []);
-        assert_eq!(contract::get(&world.primary, &world.key(), 0..5).await.unwrap(), LAYER);
+        assert_eq!(testing::get(&world.primary, &world.key(), 0..5).await.unwrap(), LAYER);
     }
 }
 
 #[tokio::test]
 async fn an_object_without_checksums_is_read_back_too() {
-    let key = contract::key();
+    let key = testing::key();
     let segment = Segment { key: key.to_string(), length: 5, ..Segment::default() };
     let source = holding(&key, "layer").await;
     let target = holding(&key, "lazer").await;
@@ -174,7 +173,7 @@ async fn an_object_without_checksums_is_read_back_too() {
 #[tokio::test]
 async fn a_blob_that_is_found_intact_gets_its_missing_checksums() {
     let world = World::new(MINIMUM_LEVEL).await;
-    crate::checksums::tests::remove_checksums(&world.metadata);
+    world.metadata.remove_checksums();
     let crcs = || world.metadata.view().unwrap().segments(&world.blob().segment_list, 1).unwrap()[0].crcs.clone();
     assert!(crcs().is_empty());
 
@@ -203,7 +202,7 @@ async fn a_second_push_keeps_the_object_that_both_stores_have() {
     let world = World::with(Object::Missing, Object::Damaged).await;
     assert!(world.heal_or_mark().await.unwrap());
     world.push().await;
-    assert_eq!(contract::get(&world.primary, &world.key(), 0..5).await.unwrap(), LAYER);
+    assert_eq!(testing::get(&world.primary, &world.key(), 0..5).await.unwrap(), LAYER);
 }
 
 #[tokio::test(start_paused = true)]
@@ -212,7 +211,7 @@ async fn a_push_replaces_stored_bytes_that_no_store_delivers() {
     for objects in [(Missing, Missing), (Damaged, Damaged), (Unreadable, Missing), (Missing, Refused)] {
         let world = World::with(objects.0, objects.1).await;
         world.push().await;
-        assert_eq!(contract::get(&world.primary, &world.key(), 0..5).await.unwrap(), LAYER, "{objects:?}");
+        assert_eq!(testing::get(&world.primary, &world.key(), 0..5).await.unwrap(), LAYER, "{objects:?}");
         assert!(!world.blob().suspect, "{objects:?}");
     }
 }

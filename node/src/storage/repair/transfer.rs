@@ -3,14 +3,11 @@
 //! A write that replaces an object is read back. Its success alone proves nothing: after a failed request, a bucket's writer
 //! accepts any object of the right length, and a store that has damaged an object may also lose the write.
 
-use crate::{
-    blobstore::{BlobStore, ByteStream, Error, Key},
-    checksums::Check,
-    rate::Rate,
-    storage::integrity::diagnose,
-};
+use crate::storage::integrity::diagnose;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use flotilla_base::rate::Rate;
+use flotilla_blobstore::{BlobStore, ByteStream, Error, Key, checksums::Check};
 use flotilla_proto::{
     metadata::OLD_TREE,
     oci::{Digest, Hasher},

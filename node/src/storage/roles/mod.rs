@@ -11,14 +11,11 @@ mod rules;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use crate::{
-    blobstore::{self, BlobStore},
-    config::Config,
-    lifecycle::Lifecycle,
-    storage::marker::{Marker, Role, Unchecked},
-};
+use crate::storage::marker::{Marker, Role, Unchecked};
 use anyhow::Context as _;
 use bytes::Bytes;
+use flotilla_base::{config::Config, lifecycle::Lifecycle};
+use flotilla_blobstore::{self as blobstore, BlobStore};
 use flotilla_proto::wire::metadata as wire;
 use parking_lot::Mutex;
 use primary::Primary;

@@ -3,10 +3,8 @@
 //! fact from the rules.
 
 use super::rules::promotion;
-use crate::{
-    metadata::View,
-    storage::marker::{Marker, Role},
-};
+use crate::storage::marker::{Marker, Role};
+use flotilla_metadata::View;
 use flotilla_proto::wire::metadata as wire;
 use stateright::{Checker as _, HasDiscoveries, Model, Property};
 

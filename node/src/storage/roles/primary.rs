@@ -1,9 +1,11 @@
 //! The primary store as a [`BlobStore`]. Each request goes to the store that has this role when the request begins.
 
 use super::{Pair, Stores};
-use crate::blobstore::{BlobStore, ByteStream, Deleted, Error, Key, ObjectWriter, OldFile, OldVersions, Page, Upload};
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_blobstore::{
+    BlobStore, ByteStream, Deleted, Error, Key, ObjectWriter, OldFile, OldVersions, Page, Upload,
+};
 use futures_util::stream::BoxStream;
 use std::{ops::Range, sync::Arc, time::Duration};
 

@@ -1,11 +1,11 @@
 //! Reads for pulls. The secondary store supplies what the primary lacks, has damaged, or does not deliver in time.
 
 use super::{Pair, Stores};
-use crate::blobstore::{
+use async_trait::async_trait;
+use flotilla_blobstore::{
     BlobStore, ByteStream, Error, Key,
     resume::{Reopen, resuming},
 };
-use async_trait::async_trait;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
 use std::{collections::BTreeSet, ops::Range, pin::pin, time::Duration};
 use tokio::{

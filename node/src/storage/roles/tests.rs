@@ -1,5 +1,5 @@
 use super::{rules::supersedes, *};
-use crate::blobstore::{Error, Key, memory::Memory};
+use flotilla_blobstore::{Error, Key, memory::Memory};
 use futures_util::TryStreamExt as _;
 use std::collections::BTreeSet;
 

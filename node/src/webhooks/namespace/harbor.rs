@@ -1,6 +1,7 @@
 //! Pushes and deletions in the two payload formats of Harbor's webhooks.
 
-use crate::{clock, webhooks::envelope};
+use crate::webhooks::envelope;
+use flotilla_metadata::clock;
 use flotilla_proto::{
     oci::Digest,
     wire::metadata::{self as wire, EventKind, HarborFormat},

@@ -4,13 +4,12 @@
 use super::{harbor, words};
 use crate::{
     auth::{Access, Caller, Pull, allows_origin},
-    clock,
-    metadata::{self, View},
     registry::new_id,
     webhooks::{RegistryUrl, endpoint::harmless},
 };
 use bytes::Bytes;
 use flotilla_client::http::{Body, Client, Reply, Settings};
+use flotilla_metadata::{self as metadata, View, clock};
 use flotilla_proto::{
     admin::namespaces::{AddWebhook, EVENTS},
     metadata::secret::is_erased,

@@ -1,10 +1,8 @@
 //! An event of a namespace in words, and as the body of a request.
 
-use crate::{
-    metadata::View,
-    webhooks::{Source, envelope},
-};
+use crate::webhooks::{Source, envelope};
 use flotilla_client::{text::visible, words::short};
+use flotilla_metadata::View;
 use flotilla_proto::{
     oci::Digest,
     wire::metadata::{self as wire, EventKind},

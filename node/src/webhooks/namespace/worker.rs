@@ -6,15 +6,12 @@ use super::{
     request::{Receiver, Sender, has_lost_secrets},
     words,
 };
-use crate::{
-    auth::{Access, suspension},
-    clock,
-    metadata::{self, MetadataStore},
-    workers::{Report, Worker},
-};
+use crate::auth::{Access, suspension};
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_base::workers::{Report, Worker};
 use flotilla_client::words::count;
+use flotilla_metadata::{self as metadata, MetadataStore, clock};
 use flotilla_proto::{
     metadata::{ACTIVITY_MAX, DELIVERIES_MAX, HOUR_MS},
     wire::metadata as wire,

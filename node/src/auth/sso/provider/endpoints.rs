@@ -5,16 +5,14 @@
 //! values.
 
 use super::{Provider, SignInError, Unanswered, reveal};
-use crate::{
-    auth::workloads::{
-        claims,
-        keys::{DOCUMENT_BYTES_MAX, Issuer},
-    },
-    config,
+use crate::auth::workloads::{
+    claims,
+    keys::{DOCUMENT_BYTES_MAX, Issuer},
 };
 use anyhow::{Context as _, anyhow, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use flotilla_base::config;
 use flotilla_client::http::Body;
 use http::{Request, StatusCode, header, request::Builder};
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! The pause that a provider asks for with status 429. Only reviews wait for its end; a sign-in has a person waiting.
 
-use crate::clock;
 use flotilla_client::{error::retry_after, http::Answer};
+use flotilla_metadata::clock;
 use http::{HeaderName, StatusCode, header};
 use parking_lot::Mutex;
 use std::time::Duration;

@@ -1,15 +1,13 @@
 //! The robots that end, or pass to the next owners, when a namespace changes hands.
 
 use super::OwnershipChange;
-use crate::{
-    auth::{
-        records::Error,
-        robots::{self, Allowed},
-        rules::Rules,
-        suspension,
-    },
-    metadata::View,
+use crate::auth::{
+    records::Error,
+    robots::{self, Allowed},
+    rules::Rules,
+    suspension,
 };
+use flotilla_metadata::View;
 use flotilla_proto::{admin::namespaces::namespace_of, wire::metadata as wire};
 
 /// The robots whose lists name a namespace.

@@ -1,6 +1,7 @@
 use super::{key::PublicKey, keys::Keys};
-use crate::{auth::token::TokenError, files::certificate::Certificate};
+use crate::auth::token::TokenError;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use flotilla_base::files::certificate::Certificate;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::{borrow::Cow, collections::HashSet, time::Duration};
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter};

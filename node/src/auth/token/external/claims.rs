@@ -1,8 +1,6 @@
 use super::object;
-use crate::{
-    auth::token::{Claims, Resource, TokenError},
-    config::TokenAuth,
-};
+use crate::auth::token::{Claims, Resource, TokenError};
+use flotilla_base::config::TokenAuth;
 use serde::Deserialize;
 
 /// Allowed difference in seconds between the clocks of the token server and of this node, as in distribution.

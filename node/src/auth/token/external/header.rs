@@ -1,5 +1,6 @@
 use super::{chain, jwk::Jwk, key::PublicKey, keys::Keys};
-use crate::{auth::token::TokenError, config::SigningAlgorithm};
+use crate::auth::token::TokenError;
+use flotilla_base::config::SigningAlgorithm;
 use serde::{
     Deserialize, Deserializer,
     de::{Error, IgnoredAny},

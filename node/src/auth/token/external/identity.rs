@@ -2,10 +2,8 @@
 //! unless it is the only one.
 
 use super::{key::PublicKey, keys::Keys, object};
-use crate::{
-    auth::token::{Parts, TOKEN_BYTES_MAX, TokenError},
-    config::SigningAlgorithm,
-};
+use crate::auth::token::{Parts, TOKEN_BYTES_MAX, TokenError};
+use flotilla_base::config::SigningAlgorithm;
 use serde_json::Value;
 
 /// Fields of a header that bring a key, point to one, or name extensions that the reader must support.

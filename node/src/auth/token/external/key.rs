@@ -1,5 +1,6 @@
-use crate::{auth::token::TokenError, config::SigningAlgorithm};
+use crate::auth::token::TokenError;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use flotilla_base::config::SigningAlgorithm;
 use jsonwebtoken::{DecodingKey, crypto};
 use sha2::{Digest, Sha256};
 use x509_parser::{

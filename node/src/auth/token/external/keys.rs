@@ -2,11 +2,11 @@ use super::{
     jwk::Jwk,
     key::{PublicKey, libtrust_id},
 };
-use crate::{
+use anyhow::{Context, ensure};
+use flotilla_base::{
     config::TokenAuth,
     files::{Contents, certificate::Certificate},
 };
-use anyhow::{Context, ensure};
 use rustls::pki_types::{
     CertificateDer, TrustAnchor,
     pem::{PemObject, SectionKind},

@@ -17,14 +17,14 @@ mod tests;
 pub(in crate::auth) use identity::{Identified, KeySet};
 
 use super::{Claims, Parts, TokenError};
-use crate::{
-    auth::Verify,
-    clock,
+use crate::auth::Verify;
+use anyhow::Context;
+use async_trait::async_trait;
+use flotilla_base::{
     config::TokenAuth,
     files::{OnDemand, PEM_BYTES_MAX, Refusal, Watched},
 };
-use anyhow::Context;
-use async_trait::async_trait;
+use flotilla_metadata::clock;
 use futures_util::future::BoxFuture;
 use header::Header;
 use keys::Keys;

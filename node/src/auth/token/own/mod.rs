@@ -9,9 +9,9 @@ mod form;
 mod tests;
 
 use super::{Claims, Parts, Proof, Resource, TokenError};
-use crate::{
+use flotilla_metadata::{
+    self as metadata, MetadataStore,
     clock::{self, millis},
-    metadata::{self, MetadataStore},
 };
 use flotilla_proto::{
     metadata::{TOKEN_KEYS_MAX, TOKEN_SECRET_BYTES},

@@ -1,7 +1,7 @@
 use super::*;
-use crate::metadata::{Command, Error as MetadataError, Outcome, RequestInfo, View, local::LocalStore};
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use flotilla_metadata::{Command, Error as MetadataError, Outcome, RequestInfo, View, local::LocalStore};
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use jsonwebtoken::{Algorithm, EncodingKey, crypto};
 use parking_lot::Mutex;

@@ -13,16 +13,15 @@ use crate::{
         lineage::{self, Continuation, Lineage},
         read::Archive,
     },
-    clock,
-    metadata::{Command, View},
-    raft::offline::Restored,
 };
 use anyhow::Result;
 use flotilla_client::words::shell_word;
+use flotilla_metadata::{Command, View, clock};
 use flotilla_proto::{
     metadata::{FULL_ACCESS_LEVELS, MINIMUM_LEVEL},
     wire::metadata as wire,
 };
+use flotilla_raft::offline::Restored;
 use std::collections::BTreeMap;
 
 const REPEAT_REVOCATIONS: &str = "repeat any later revocations";

@@ -8,10 +8,10 @@ use crate::{
         read::Archive,
     },
     cli::commands::stores::stores_without_metadata,
-    config::Config,
     storage::marker::Marker,
 };
 use anyhow::bail;
+use flotilla_base::config::Config;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum History {

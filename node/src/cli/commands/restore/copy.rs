@@ -6,12 +6,12 @@ use crate::{
         lineage::Lineage,
         read::{self, Archive},
     },
-    blobstore::BlobStore,
-    clock,
     storage::marker::Marker,
 };
 use anyhow::ensure;
+use flotilla_blobstore::BlobStore;
 use flotilla_client::progress::{Done, Progress};
+use flotilla_metadata::clock;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -6,20 +6,18 @@ use super::{
     Arc, BlobStore, Marker, Moment, Place, Source, drill, is_unrestorable,
     whole::{Damage, name_list},
 };
-use crate::{
-    metadata::{
-        View,
-        state::{LaterPurges, tables::Pair},
-    },
-    raft::offline::Restored,
-};
 use anyhow::Result;
 use bytes::Bytes;
 use flotilla_client::progress::Done;
+use flotilla_metadata::{
+    View,
+    state::{LaterPurges, tables::Pair},
+};
 use flotilla_proto::{
     oci::{Digest, Reference},
     wire::metadata::{self as wire, object::State},
 };
+use flotilla_raft::offline::Restored;
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,10 +6,10 @@ use crate::{
         format::Place,
         last_drill::{self, Verdict},
     },
-    config::{Config, Driver},
     storage::marker::Marker,
 };
 use anyhow::{Context as _, ensure};
+use flotilla_base::config::{Config, Driver};
 use std::{os::unix::fs::MetadataExt as _, time::Duration};
 use tokio::time::timeout;
 

@@ -6,9 +6,6 @@ use crate::{
         read::{self, Moment, Point},
         restore::Source,
     },
-    blobstore::BlobStore,
-    metadata::View,
-    rate::Rate,
     registry::broken,
     storage::repair::{
         comparison::Comparison,
@@ -16,10 +13,13 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use flotilla_base::rate::Rate;
+use flotilla_blobstore::BlobStore;
 use flotilla_client::{
     progress::{Done, Progress},
     words,
 };
+use flotilla_metadata::View;
 use flotilla_proto::{
     admin::stores::BrokenImage,
     oci::Digest,

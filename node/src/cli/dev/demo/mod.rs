@@ -9,11 +9,11 @@ use super::{
     Options,
     files::{Node, write_whole},
 };
-use crate::clock;
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use flotilla_client::{Registry, admin, text};
+use flotilla_metadata::clock;
 use flotilla_proto::{
     admin::{
         access::{ApplyPolicy, CreateRobot},

@@ -1,12 +1,12 @@
-use crate::{
-    acme::Served,
+use crate::acme::Served;
+use anyhow::Context;
+use flotilla_base::{
     config::{ClientCertificates, HttpTls, ServerCertificate, TlsVersion},
     files::{
         Contents, pem,
         tls::{Settings, Source},
     },
 };
-use anyhow::Context;
 use rustls::{
     ServerConfig, SupportedCipherSuite,
     crypto::CryptoProvider,

@@ -5,20 +5,20 @@ mod failures;
 mod material;
 
 #[cfg(test)]
-pub(in crate::http) use crate::files::Look;
-pub(crate) use crate::files::tls::Metrics;
+pub(in crate::http) use flotilla_base::files::Look;
+pub(crate) use flotilla_base::files::tls::Metrics;
 
 use super::{
     transport::{Stream, Transport},
     windows::Window,
 };
-use crate::{
-    acme::{self, Challenges, Served},
+use crate::acme::{self, Challenges, Served};
+use failures::Failures;
+use flotilla_base::{
     config::HttpTls,
     files::{self, tls::Settings},
     limits::Admission,
 };
-use failures::Failures;
 use std::{io, sync::Arc, time::Duration};
 use tokio::{
     io::AsyncWriteExt as _,
@@ -49,19 +49,12 @@ pub(crate) fn check(config: &HttpTls) -> anyhow::Result<Vec<String>> {
 /// Detects changed files of `http.tls` and updates every [`Acceptor`].
 pub(crate) type Reloader = files::tls::Reloader<TlsAcceptor>;
 
-impl Reloader {
-    /// Reads the files for the first time. Blocks. `served` has the certificate if the cluster orders it.
-    ///
-    /// # Errors
-    /// As for [`check`].
-    pub(crate) fn open(config: HttpTls, served: Arc<Served>, metrics: Metrics) -> anyhow::Result<Self> {
-        Self::new(material::source(config, served), metrics)
-    }
-
-    /// Acceptor for a listener. It uses reloaded files, too.
-    pub(crate) fn acceptor(&self) -> Acceptor {
-        Acceptor { current: self.subscribe(), failures: Arc::default(), challenges: None, admission: None }
-    }
+/// Reads the files for the first time. Blocks. `served` has the certificate if the cluster orders it.
+///
+/// # Errors
+/// As for [`check`].
+pub(crate) fn load(config: HttpTls, served: Arc<Served>, metrics: Metrics) -> anyhow::Result<Reloader> {
+    Reloader::new(material::source(config, served), metrics)
 }
 
 /// Performs handshakes with the current configuration, which can change between two of them. Cheap to clone.
@@ -74,6 +67,11 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
+    /// Acceptor for a listener. It uses reloaded files, too.
+    pub(crate) fn new(files: &Reloader) -> Self {
+        Self { current: files.subscribe(), failures: Arc::default(), challenges: None, admission: None }
+    }
+
     /// Also answers the challenges of the authority that issues the certificate.
     pub(crate) fn answering(self, challenges: Challenges) -> Self {
         Self { challenges: Some(challenges), ..self }

@@ -1,7 +1,7 @@
 //! Limits on the number of logins.
 
 use super::*;
-use crate::metadata::state::apply;
+use flotilla_metadata::state::apply;
 use flotilla_proto::metadata::{SHARED_LOGINS_MAX, WORKLOAD_LOGINS_MAX, operation};
 
 fn begin(name: &str) -> wire::BeginLogin {

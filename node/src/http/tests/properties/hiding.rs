@@ -2,9 +2,13 @@
 //! repositories send the same responses.
 
 use super::*;
-use crate::auth::Signer;
-use crate::http::tests::access::{access, authorization, seed};
-use crate::http::tests::web::{OURS, sign_in};
+use crate::{
+    auth::Signer,
+    http::tests::{
+        access::{access, authorization, seed},
+        web::{OURS, sign_in},
+    },
+};
 
 /// Hidden repositories. They are sorted before, between and after the visible ones, and one name is a prefix of others.
 const HIDDEN: [&str; 4] = ["secret/bob", "public", "team/a/b", "zoo"];
@@ -105,7 +109,10 @@ fn share_layer(cluster: &Cluster) {
         new_repository_id: vec![0; 16].into(),
         ..wire::PutManifest::default()
     };
-    assert!(matches!(cluster.metadata.apply(Command::PutManifest(put)), Ok(crate::metadata::Outcome::ManifestPut(_))));
+    assert!(matches!(
+        cluster.metadata.apply(Command::PutManifest(put)),
+        Ok(flotilla_metadata::Outcome::ManifestPut(_))
+    ));
 }
 
 /// The response as a client sees it, without the parts that always differ.

@@ -42,7 +42,7 @@ impl Writer {
     }
 
     fn document(&mut self, wide: f64) -> Value {
-        let until = rfc3339(crate::clock::wall_ms() + 30 * 86_400_000)[..10].to_owned();
+        let until = rfc3339(flotilla_metadata::clock::wall_ms() + 30 * 86_400_000)[..10].to_owned();
         let digest = self.one(&self.digests.clone());
         let path = if self.random.random_bool(wide) { "web" } else { self.one(&["prod", "prod/a"]) };
         json!({

@@ -4,17 +4,17 @@ use super::*;
 use crate::{
     admin::Desk,
     auth::{self, Access, Grant, Listing},
-    blobstore::memory::Memory,
-    lifecycle::Lifecycle,
-    metadata::{
-        MetadataStore, RequestInfo,
-        local::LocalStore,
-        state::{MemoryTables, Tables, TablesError, change_cluster, invariants, keys::Table, tables::Pair},
-    },
     registry::Settings,
     retention::running::RunningImages,
 };
 use bytes::Bytes;
+use flotilla_base::lifecycle::Lifecycle;
+use flotilla_blobstore::memory::Memory;
+use flotilla_metadata::{
+    MetadataStore, RequestInfo,
+    local::LocalStore,
+    state::{MemoryTables, Tables, TablesError, change_cluster, invariants, keys::Table, tables::Pair},
+};
 use flotilla_proto::{
     admin::{keeping::Removals, running::Report as Running},
     metadata::FEATURE_LEVEL,

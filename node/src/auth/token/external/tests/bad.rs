@@ -96,7 +96,7 @@ fn the_key_and_the_operator_decide_the_algorithm() {
     ]);
     let good = world.rsa.sign(&named("RS256", &world.rsa), &payload());
     assert_eq!(world.external.verify_now(&good), Ok(claims()));
-    world.external.config.algorithms = vec![crate::config::SigningAlgorithm::Ps256];
+    world.external.config.algorithms = vec![flotilla_base::config::SigningAlgorithm::Ps256];
     assert_eq!(world.external.verify_now(&good), Err(Algorithm));
     let good = world.rsa.sign(&named("PS256", &world.rsa), &payload());
     assert_eq!(world.external.verify_now(&good), Ok(claims()));

@@ -160,7 +160,7 @@ fn config(bundle: Option<&Path>, jwks: Option<&Path>) -> TokenAuth {
         issuer: "tokens".to_owned(),
         root_certificates: bundle.map(Path::to_owned),
         jwks: jwks.map(Path::to_owned),
-        algorithms: crate::config::SigningAlgorithm::ALL.to_vec(),
+        algorithms: flotilla_base::config::SigningAlgorithm::ALL.to_vec(),
         redirect_path: None,
     }
 }

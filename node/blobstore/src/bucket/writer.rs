@@ -1,0 +1,217 @@
+use super::{Bucket, Multipart, Part};
+use crate::{
+    Error, Key, ObjectWriter,
+    budget::{BUFFER_MAX, Buffer, Disk, Payload},
+};
+use async_trait::async_trait;
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+use tracing::Instrument as _;
+
+/// Length of every part except the last. R2 requires parts of equal length.
+const PART: usize = BUFFER_MAX;
+const PARTS_MAX: u16 = 9_000;
+/// Largest object: 140.6 GiB.
+pub(crate) const OBJECT_BYTES_MAX: u64 = PARTS_MAX as u64 * PART as u64;
+const PARTS_IN_FLIGHT: usize = 3;
+/// The same while the buffers are used up: a part from the disk needs further memory for its connection.
+const SPILLED_PARTS_IN_FLIGHT: usize = 2;
+
+/// Buffers up to one part. An object that fits into it is written by one request, a longer one by a multipart upload.
+pub(crate) struct Writer {
+    bucket: Arc<dyn Bucket>,
+    path: String,
+    buffer: Buffer,
+    disk: Disk,
+    upload: Option<Upload>,
+    length: u64,
+}
+
+/// A multipart upload. Dropping it before its parts are joined aborts it in the background.
+struct Upload {
+    bucket: Arc<dyn Bucket>,
+    path: String,
+    begun: Arc<Multipart>,
+    running: JoinSet<Result<Part, Error>>,
+    done: Vec<Part>,
+    next: u16,
+    /// True once the store is asked to join the parts. From then on the object may exist, so the upload must not be aborted.
+    completing: bool,
+}
+
+impl Writer {
+    pub(crate) fn new(bucket: Arc<dyn Bucket>, key: &Key) -> Self {
+        let base = bucket.base();
+        let disk = base.budget.disk_for(key);
+        Self {
+            path: base.path(key),
+            buffer: base.budget.buffer_on(disk.clone()),
+            disk,
+            bucket,
+            upload: None,
+            length: 0,
+        }
+    }
+
+    /// Sends the full buffer as a part; waits while `PARTS_IN_FLIGHT` parts are being sent.
+    async fn flush(&mut self) -> Result<(), Error> {
+        let upload = match &mut self.upload {
+            Some(upload) => upload,
+            none => none.insert(Upload::create(self.bucket.clone(), self.path.clone()).await?),
+        };
+        let running_max = if self.buffer.has_spilled() { SPILLED_PARTS_IN_FLIGHT } else { PARTS_IN_FLIGHT };
+        while upload.running.len() >= running_max {
+            upload.reap().await?;
+        }
+        let full = std::mem::replace(&mut self.buffer, self.bucket.base().budget.buffer_on(self.disk.clone()));
+        upload.send(full.freeze())
+    }
+
+    async fn put(&mut self) -> Result<(), Error> {
+        let payload =
+            std::mem::replace(&mut self.buffer, self.bucket.base().budget.buffer_on(self.disk.clone())).freeze();
+        match self.bucket.put(&self.path, &payload).await {
+            Err(error @ Error::Unavailable { .. }) => arrived(&*self.bucket, &self.path, self.length, error).await,
+            other => other,
+        }
+    }
+}
+
+/// Writes a tiny object at once, and then another as the only part of an upload. Parts can need further permissions.
+pub(crate) async fn trial(bucket: Arc<dyn Bucket>, key: &Key) -> Result<(), Error> {
+    // With equal lengths, `arrived` would take the first object for the result of a failed upload.
+    for (has_parts, content) in [(false, "\n"), (true, "\n\n")] {
+        let mut writer = Box::new(Writer::new(bucket.clone(), key));
+        if has_parts {
+            writer.upload = Some(Upload::create(bucket.clone(), writer.path.clone()).await?);
+        }
+        writer.write(Bytes::from_static(content.as_bytes())).await?;
+        writer.finish().await?;
+    }
+    Ok(())
+}
+
+/// Checks if the object was written completely although the request failed. Returns `error` if not. It cannot tell the object from
+/// an earlier one of the same length, so a caller that writes a key again must check the result itself.
+async fn arrived(bucket: &dyn Bucket, path: &str, length: u64, error: Error) -> Result<(), Error> {
+    match bucket.head(path).await {
+        Ok(Some(found)) if found == length => {
+            tracing::info!(key = path, %error, "a write request failed, but the store has an object of its length");
+            Ok(())
+        }
+        _ => Err(error),
+    }
+}
+
+#[async_trait]
+impl ObjectWriter for Writer {
+    async fn write(&mut self, mut bytes: Bytes) -> Result<(), Error> {
+        self.length += bytes.len() as u64;
+        while !bytes.is_empty() {
+            if self.buffer.len() == PART {
+                self.flush().await?;
+            }
+            let piece = bytes.split_to(bytes.len().min(PART - self.buffer.len()));
+            self.buffer.push(piece).await?;
+        }
+        Ok(())
+    }
+
+    async fn finish(mut self: Box<Self>) -> Result<u64, Error> {
+        let length = self.length;
+        if length == 0 {
+            return Ok(0);
+        }
+        if self.upload.is_some() {
+            self.flush().await?;
+        }
+        match self.upload.take() {
+            Some(upload) => upload.complete(length).await?,
+            None => self.put().await?,
+        }
+        self.bucket.base().metrics.written.inc_by(length);
+        Ok(length)
+    }
+
+    async fn abort(mut self: Box<Self>) {
+        if let Some(mut upload) = self.upload.take() {
+            upload.running.shutdown().await;
+            abort(&*upload.bucket, &upload.path, &upload.begun.id).await;
+            // Set last: if this call is dropped while it waits, `Upload::drop` still aborts the upload.
+            upload.completing = true;
+        }
+    }
+}
+
+impl Upload {
+    async fn create(bucket: Arc<dyn Bucket>, path: String) -> Result<Self, Error> {
+        let begun = bucket.create(&path).await?.into();
+        Ok(Self { begun, bucket, path, running: JoinSet::new(), done: Vec::new(), next: 1, completing: false })
+    }
+
+    fn send(&mut self, payload: Payload) -> Result<(), Error> {
+        if self.next > PARTS_MAX {
+            return Err(Error::refused(format!(
+                "{}: the object is larger than {PARTS_MAX} parts of 16 MiB",
+                self.path
+            )));
+        }
+        let number = self.next;
+        self.next += 1;
+        let (bucket, path, begun) = (self.bucket.clone(), self.path.clone(), self.begun.clone());
+        let part = async move {
+            let tag = bucket.put_part(&path, &begun, number, &payload).await?;
+            Ok(Part { number, tag, crc32c: payload.crc32c() })
+        };
+        self.running.spawn(part.in_current_span());
+        Ok(())
+    }
+
+    /// Waits until one of the running parts is sent.
+    async fn reap(&mut self) -> Result<(), Error> {
+        match self.running.join_next().await {
+            Some(Ok(part)) => self.done.push(part?),
+            Some(Err(error)) => {
+                let context = format!("{}: the task that sends a part was aborted", self.path);
+                return Err(Error::Unavailable { context, source: Some(error.into()) });
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    async fn complete(mut self, length: u64) -> Result<(), Error> {
+        while !self.running.is_empty() {
+            self.reap().await?;
+        }
+        let mut parts = std::mem::take(&mut self.done);
+        parts.sort_unstable_by_key(|part| part.number);
+        self.completing = true;
+        match self.bucket.complete(&self.path, &self.begun, parts).await {
+            Ok(()) => Ok(()),
+            // This includes NoSuchUpload, which most stores return if an earlier attempt completed the upload.
+            Err(error) => arrived(&*self.bucket, &self.path, length, error).await,
+        }
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        if self.completing || tokio::runtime::Handle::try_current().is_err() {
+            return;
+        }
+        let (bucket, path, id) = (self.bucket.clone(), std::mem::take(&mut self.path), self.begun.id.clone());
+        let mut running = std::mem::take(&mut self.running);
+        self.bucket.base().lifecycle.spawn(async move {
+            running.shutdown().await;
+            abort(&*bucket, &path, &id).await;
+        });
+    }
+}
+
+async fn abort(bucket: &dyn Bucket, path: &str, id: &str) {
+    if let Err(error) = bucket.cancel(path, id).await {
+        tracing::warn!(key = path, %error, "failed to abort a multipart upload; garbage collection or a rule of the store will remove it");
+    }
+}

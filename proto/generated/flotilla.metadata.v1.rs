@@ -171,7 +171,7 @@ pub mod command {
         #[prost(message, tag = "73")]
         SaveReplication(super::SaveReplication),
         #[prost(message, tag = "74")]
-        SteerReplication(super::SteerReplication),
+        UpdateReplication(super::UpdateReplication),
         #[prost(message, tag = "80")]
         RemoveTags(super::RemoveTags),
         #[prost(message, tag = "81")]
@@ -187,9 +187,9 @@ pub mod command {
         #[prost(message, tag = "90")]
         Adopt(super::Adopt),
         #[prost(message, tag = "91")]
-        SteerAdoption(super::SteerAdoption),
+        UpdateAdoption(super::UpdateAdoption),
         #[prost(message, tag = "100")]
-        HearScanner(super::HearScanner),
+        RecordScanner(super::RecordScanner),
         #[prost(message, tag = "101")]
         RecordScan(super::RecordScan),
         #[prost(message, tag = "110")]
@@ -205,13 +205,13 @@ pub mod command {
         #[prost(message, tag = "115")]
         RecordReport(super::RecordReport),
         #[prost(message, tag = "116")]
-        NoteBlock(super::NoteBlock),
+        RecordBlock(super::RecordBlock),
         #[prost(message, tag = "117")]
         SetNamespace(super::SetNamespace),
         #[prost(message, tag = "118")]
         SetWebhook(super::SetWebhook),
         #[prost(message, tag = "119")]
-        NoteDeliveries(super::NoteDeliveries),
+        RecordDeliveries(super::RecordDeliveries),
         #[prost(message, tag = "120")]
         SetDescription(super::SetDescription),
         #[prost(message, tag = "121")]
@@ -219,7 +219,7 @@ pub mod command {
         #[prost(message, tag = "122")]
         ReleaseCopies(super::ReleaseCopies),
         #[prost(message, tag = "123")]
-        SteerStores(super::SteerStores),
+        UpdateStores(super::UpdateStores),
         #[prost(message, tag = "124")]
         MergeBlob(super::MergeBlob),
         #[prost(message, tag = "125")]
@@ -276,12 +276,12 @@ pub struct MarkStore {
 }
 /// Records what has happened to the blob stores. `Done` contains 1 if the state has changed. Needs feature level 5.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SteerStores {
-    #[prost(oneof = "steer_stores::Step", tags = "1, 2, 3")]
-    pub step: ::core::option::Option<steer_stores::Step>,
+pub struct UpdateStores {
+    #[prost(oneof = "update_stores::Step", tags = "1, 2, 3")]
+    pub step: ::core::option::Option<update_stores::Step>,
 }
-/// Nested message and enum types in `SteerStores`.
-pub mod steer_stores {
+/// Nested message and enum types in `UpdateStores`.
+pub mod update_stores {
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Step {
         /// replaces the record, except for `switch_until_mono`; ID 0 removes it
@@ -526,10 +526,10 @@ pub struct ForeignLayers {
     pub layers: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// The limits of the policy for a command, as its proposer has looked them up. A command that has this field needs it while
-/// `Keeping.guarded_version` is set. If it is violated, the outcome is `Forbidden`. Needs feature level 4.
+/// `RetentionState.guarded_version` is set. If it is violated, the outcome is `Forbidden`. Needs feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Guard {
-    /// must be `Keeping.guarded_version`
+    /// must be `RetentionState.guarded_version`
     #[prost(uint64, tag = "1")]
     pub version: u64,
     /// no other tag may be moved or deleted
@@ -538,7 +538,7 @@ pub struct Guard {
     /// the command may not raise the usage of these namespaces above their limits
     #[prost(message, repeated, tag = "3")]
     pub quotas: ::prost::alloc::vec::Vec<Quota>,
-    /// of `Keeping`: a repository is only deleted if it has no tag that was written later
+    /// of `RetentionState`: a repository is only deleted if it has no tag that was written later
     #[prost(uint64, optional, tag = "4")]
     pub tag_writes: ::core::option::Option<u64>,
     /// present targets of the tags of a push that are build caches; needs feature level 5
@@ -927,7 +927,7 @@ pub struct LoginId {
     #[prost(uint64, tag = "2")]
     pub until_mono: u64,
 }
-/// Moves tags (max. 1,000) to the trash for `Keeping.undo_ms`, each with its image if nothing else holds that. Skips tags that were
+/// Moves tags (max. 1,000) to the trash for `RetentionState.undo_ms`, each with its image if nothing else holds that. Skips tags that were
 /// set or pulled since the proposer looked, and may stop early. Has no effect unless garbage collection is on and this version of
 /// the policy is in force. `Done` contains the number of removed tags.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -971,7 +971,7 @@ pub struct RemoveImages {
     #[prost(uint64, tag = "4")]
     pub document_version: u64,
 }
-/// Like `DeleteRepository`, but the content stays for `Keeping.undo_ms`.
+/// Like `DeleteRepository`, but the content stays for `RetentionState.undo_ms`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TrashRepository {
     #[prost(string, tag = "1")]
@@ -1273,7 +1273,7 @@ pub struct SyncedTagChange {
 }
 /// Sets `Orders.paused`, and raises the counters of the other orders. The count is 0 if the rule has no record.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SteerReplication {
+pub struct UpdateReplication {
     #[prost(string, tag = "1")]
     pub rule: ::prost::alloc::string::String,
     #[prost(bool, optional, tag = "2")]
@@ -1347,12 +1347,12 @@ pub struct AdoptTag {
 }
 /// `Done` contains the number of the pass that was asked for, and otherwise 1; 0 if the step is not possible now.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct SteerAdoption {
-    #[prost(oneof = "steer_adoption::Step", tags = "1, 2, 3, 4, 5, 6")]
-    pub step: ::core::option::Option<steer_adoption::Step>,
+pub struct UpdateAdoption {
+    #[prost(oneof = "update_adoption::Step", tags = "1, 2, 3, 4, 5, 6")]
+    pub step: ::core::option::Option<update_adoption::Step>,
 }
-/// Nested message and enum types in `SteerAdoption`.
-pub mod steer_adoption {
+/// Nested message and enum types in `UpdateAdoption`.
+pub mod update_adoption {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Step {
         /// asks for the first pass; true if the old tree is ours after the commit
@@ -1790,7 +1790,7 @@ pub struct Cluster {
     pub access: ::core::option::Option<Access>,
     /// absent below feature level 4
     #[prost(message, optional, tag = "20")]
-    pub keeping: ::core::option::Option<Keeping>,
+    pub retention: ::core::option::Option<RetentionState>,
     /// absent unless the data of registry:2 was taken over
     #[prost(message, optional, tag = "21")]
     pub adoption: ::core::option::Option<Adoption>,
@@ -1889,7 +1889,7 @@ pub struct AdoptionFinding {
 }
 /// State of tag histories, pulls, usage and retention.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Keeping {
+pub struct RetentionState {
     /// tags and pulls have replicated times from this moment on
     #[prost(uint64, tag = "1")]
     pub since_mono: u64,
@@ -1964,7 +1964,7 @@ pub struct Policy {
     pub trust: ::core::option::Option<TrustRules>,
     /// From feature level 5 on:
     ///
-    /// see `Keeping.confirmed`
+    /// see `RetentionState.confirmed`
     #[prost(bool, tag = "9")]
     pub confirmed: bool,
     /// the retention rules are unchanged since this version
@@ -2454,7 +2454,7 @@ pub struct Repository {
     pub pushed_wall: u64,
     #[prost(message, optional, tag = "11")]
     pub pushed_by: ::core::option::Option<Actor>,
-    /// `Keeping.tag_writes` after the last one in this repository
+    /// `RetentionState.tag_writes` after the last one in this repository
     #[prost(uint64, tag = "12")]
     pub tag_write: u64,
     /// it is `draining`, but nothing is removed yet
@@ -2754,10 +2754,10 @@ pub struct Tag {
     /// set it last
     #[prost(message, optional, tag = "4")]
     pub by: ::core::option::Option<Actor>,
-    /// 0 if it was set before `Keeping.since_mono`, like `order`
+    /// 0 if it was set before `RetentionState.since_mono`, like `order`
     #[prost(uint64, tag = "5")]
     pub at_mono: u64,
-    /// `Keeping.tag_writes` when it was set
+    /// `RetentionState.tag_writes` when it was set
     #[prost(uint64, tag = "6")]
     pub order: u64,
     /// it was restored under this version of the policy, and stays until its retention changes
@@ -3280,7 +3280,7 @@ pub struct TrustException {
 }
 /// A scanner has asked for work. From the first such command on, new manifests are listed as arrivals. Outcome: `Done`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HearScanner {
+pub struct RecordScanner {
     #[prost(uint64, tag = "1")]
     pub database_wall: u64,
 }
@@ -3317,7 +3317,7 @@ pub struct RecordReport {
 }
 /// Stores an event, unless the image was known to be blocked. An empty `reason` ends the block. Outcome: `Done`, with 1 for a change.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct NoteBlock {
+pub struct RecordBlock {
     #[prost(bytes = "bytes", tag = "1")]
     pub repository_id: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "2")]
@@ -3554,7 +3554,7 @@ pub struct SetWebhook {
 }
 /// `deliveries` has the oldest first. The cursor never moves back.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct NoteDeliveries {
+pub struct RecordDeliveries {
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]

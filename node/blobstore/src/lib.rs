@@ -209,7 +209,7 @@ pub trait BlobStore: Send + Sync + 'static {
     }
 
     /// Reports that an object was replaced by its copy, so that it is read from this store again.
-    fn note_repair(&self, _key: &Key) {}
+    fn record_repair(&self, _key: &Key) {}
 
     /// False while there are two stores, and one of them lacks this object.
     async fn is_replicated(&self, _key: &Key, _length: u64) -> Result<bool, Error> {

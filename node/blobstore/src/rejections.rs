@@ -44,7 +44,7 @@ impl Rejections {
         Box::new(ObservedWriter { writer: Box::new(writer), rejections: self.clone(), length: 0 })
     }
 
-    fn note_failure(&self, error: &Error, length: u64) {
+    fn record_failure(&self, error: &Error, length: u64) {
         let rejection = match error {
             Error::Full { .. } => Rejection::Full,
             Error::Refused { context, .. } if !is_key_taken(error) => Rejection::Refused(context.clone()),
@@ -53,7 +53,7 @@ impl Rejections {
         *self.0.lock() = Some(Latest { rejection, at: Instant::now(), length });
     }
 
-    fn note_success(&self, length: u64) {
+    fn record_success(&self, length: u64) {
         // In a full store, this write may have taken the last free space.
         self.0.lock().take_if(|latest| latest.rejection != Rejection::Full && length >= latest.length);
     }
@@ -75,15 +75,15 @@ struct ObservedWriter {
 impl ObjectWriter for ObservedWriter {
     async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
         self.length += bytes.len() as u64;
-        self.writer.write(bytes).await.inspect_err(|error| self.rejections.note_failure(error, self.length))
+        self.writer.write(bytes).await.inspect_err(|error| self.rejections.record_failure(error, self.length))
     }
 
     async fn finish(self: Box<Self>) -> Result<u64, Error> {
         let Self { writer, rejections, length } = *self;
         let result = writer.finish().await;
         match &result {
-            Ok(_) => rejections.note_success(length),
-            Err(error) => rejections.note_failure(error, length),
+            Ok(_) => rejections.record_success(length),
+            Err(error) => rejections.record_failure(error, length),
         }
         result
     }
@@ -100,19 +100,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_refusal_ends_with_a_write_of_its_size() {
         let rejections = Rejections::default();
-        rejections.note_failure(&Error::refused("too large"), 1000);
-        rejections.note_success(999);
+        rejections.record_failure(&Error::refused("too large"), 1000);
+        rejections.record_success(999);
         assert_eq!(rejections.current(), Some(Rejection::Refused("too large".to_owned())));
 
-        rejections.note_success(1000);
+        rejections.record_success(1000);
         assert_eq!(rejections.current(), None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_full_store_is_reported_for_a_minute() {
         let rejections = Rejections::default();
-        rejections.note_failure(&Error::Full { context: String::new() }, 1);
-        rejections.note_success(1000);
+        rejections.record_failure(&Error::Full { context: String::new() }, 1);
+        rejections.record_success(1000);
         assert_eq!(rejections.current(), Some(Rejection::Full));
 
         tokio::time::advance(REPORTED_FOR).await;
@@ -123,8 +123,8 @@ mod tests {
     fn an_outage_or_an_existing_object_is_no_rejection() {
         let rejections = Rejections::default();
         let exists = io::Error::from(io::ErrorKind::AlreadyExists);
-        rejections.note_failure(&Error::Refused { context: String::new(), source: Some(exists.into()) }, 1);
-        rejections.note_failure(&Error::unavailable("timeout"), 1);
+        rejections.record_failure(&Error::Refused { context: String::new(), source: Some(exists.into()) }, 1);
+        rejections.record_failure(&Error::unavailable("timeout"), 1);
         assert_eq!(rejections.current(), None);
     }
 }

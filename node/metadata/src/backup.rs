@@ -14,7 +14,7 @@ tokio::task_local! {
 }
 
 /// Marks the request of this task. Background work has no author, and leaves no mark.
-pub fn note_missing() {
+pub fn record_missing() {
     _ = IS_MISSING.try_with(|is_missing| is_missing.set(true));
 }
 

@@ -126,7 +126,7 @@ pub trait MetadataStore: Send + Sync + 'static {
     fn is_agreed(&self) -> bool;
 
     /// Records that a client pushes or pulls at this node.
-    fn note_client(&self) {}
+    fn record_client(&self) {}
 
     /// True if a client has pushed or pulled in the last seconds, at this node or at one that it compares itself with. Clients
     /// wait while a change is applied, so background work then makes only small ones.

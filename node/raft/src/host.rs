@@ -11,7 +11,7 @@ use super::{
     options::Options,
     replica::{
         Replica,
-        backup_log::{IF_DIVERGED, IF_REPLACED, Witness},
+        backup_log::{BackupLog, IF_DIVERGED, IF_REPLACED},
         barrier::Barrier,
         compare::{Agreement, LATELY},
         opened::{Opened, Soundness},
@@ -54,7 +54,7 @@ pub struct Sources {
     /// Source of the metadata for nodes that would form a new cluster. `None`: it starts empty.
     pub origin: Option<Arc<dyn Origin>>,
     /// The blob store, which a node asks before it starts a cluster without a leader. `None`: the disks are trusted.
-    pub witness: Option<Arc<dyn Witness>>,
+    pub backup_log: Option<Arc<dyn BackupLog>>,
     /// Cluster that owned the blob store before the start, if that is known. A member of another cluster starts with its fence
     /// closed, so that it does not help a leader that has not noticed a recovery.
     pub store_owner: Option<String>,
@@ -181,7 +181,7 @@ pub(crate) struct Parts {
     /// Confirms linearizable reads.
     pub barrier: Arc<Barrier>,
     /// Accepts requests to change the members.
-    pub membership: members::Desk,
+    pub membership: members::Requests,
 }
 
 impl Host {
@@ -217,7 +217,7 @@ impl Host {
         Some(Finding::new(self.parts()?.replica.agreement.dispute()?, [admin::Remedy::StartNodes]))
     }
 
-    pub(crate) fn note_client(&self) {
+    pub(crate) fn record_client(&self) {
         self.has_clients_until.store(self.started.elapsed().as_secs() + CLIENT_SECONDS, Ordering::Relaxed);
     }
 

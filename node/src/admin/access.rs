@@ -2,7 +2,7 @@
 
 use super::{Desk, Operators, RobotAuthority, Sender, names::repository_name};
 use crate::auth::{
-    self, Audience, Steward, StoredLogins,
+    self, AccessManagement, Audience, StoredLogins,
     robots::{Manager, Robots},
 };
 use anyhow::Context as _;
@@ -42,8 +42,8 @@ fn audience(desk: &Desk) -> Audience {
 }
 
 impl Operators {
-    pub(super) fn steward(&self) -> anyhow::Result<Steward<'_>> {
-        self.access.steward().context(STATELESS)
+    pub(super) fn management(&self) -> anyhow::Result<AccessManagement<'_>> {
+        self.access.management().context(STATELESS)
     }
 
     pub(super) fn robots(&self) -> anyhow::Result<&Robots> {
@@ -56,7 +56,7 @@ impl Operators {
 
     pub(super) async fn check_access(&self, desk: &Desk, asked: CheckAccess) -> anyhow::Result<Verdict> {
         let repository = self.name_in_rules(&asked.repository)?;
-        let mut verdict = self.steward()?.check(audience(desk), asked, &repository).await.map_err(refused)?;
+        let mut verdict = self.management()?.check(audience(desk), asked, &repository).await.map_err(refused)?;
         // An owner learns only the group that matters.
         if desk.user().is_some() {
             verdict.groups.clear();
@@ -65,11 +65,11 @@ impl Operators {
     }
 
     pub(super) async fn list_access(&self, desk: &Desk, repository: &str) -> anyhow::Result<AccessList> {
-        self.steward()?.who(self.name_in_rules(repository)?, audience(desk)).await.map_err(refused)
+        self.management()?.who(self.name_in_rules(repository)?, audience(desk)).await.map_err(refused)
     }
 
     pub(super) async fn list_members(&self, desk: &Desk, namespace: &str) -> anyhow::Result<AccessList> {
-        self.steward()?.members(super::namespaces::checked(namespace)?, audience(desk)).await.map_err(refused)
+        self.management()?.members(super::namespaces::checked(namespace)?, audience(desk)).await.map_err(refused)
     }
 
     /// Images of upstreams have several names, and rules see only one.
@@ -115,7 +115,7 @@ impl Operators {
 
     /// The first robot of an open registry would close it for all other clients, so the operator has to choose rules first.
     async fn ensure_rules_are_chosen(&self) -> anyhow::Result<()> {
-        let has_policy = self.steward()?.policy().await.map_err(refused)?.version > 0;
+        let has_policy = self.management()?.policy().await.map_err(refused)?.version > 0;
         if !has_policy && !self.access.checks_credentials() {
             let next = "define an access policy first: flotillactl policy get > policy.yml, edit it, flotillactl policy apply policy.yml";
             return Err(

@@ -10,7 +10,7 @@ use flotilla_proto::{
         adoption::{Adoption, CommitAdoption, List, ResolveAdoption},
     },
     metadata::WORK_MAX,
-    wire::metadata::{AdoptBases, SteerAdoption, steer_adoption::Step},
+    wire::metadata::{AdoptBases, UpdateAdoption, update_adoption::Step},
 };
 use tracing::info;
 
@@ -30,7 +30,7 @@ impl Desk {
     /// Asks for another pass.
     pub(crate) async fn run_adoption(&self, deletes: bool) -> Result<Adoption> {
         self.adoption().await?;
-        let wanted = self.change(SteerAdoption { step: Some(Step::Repeat(deletes)) }).await?.count;
+        let wanted = self.change(UpdateAdoption { step: Some(Step::Repeat(deletes)) }).await?.count;
         ensure!(wanted > 0, Refused(COMMITTED.to_owned()));
         Ok(Adoption { wanted, ..self.adoption().await? })
     }
@@ -52,7 +52,7 @@ impl Desk {
         let choice = adopt::Choice { repository, tag, side: asked.side };
         for bases in choice.bases(self.registry()).await?.chunks(WORK_MAX) {
             let step = Some(Step::Rebase(AdoptBases { bases: bases.to_vec() }));
-            ensure!(self.change(SteerAdoption { step }).await?.count > 0, Refused(COMMITTED.to_owned()));
+            ensure!(self.change(UpdateAdoption { step }).await?.count > 0, Refused(COMMITTED.to_owned()));
         }
         self.run_adoption(false).await
     }
@@ -78,7 +78,7 @@ impl Desk {
             None => "an older version has run the last pass: repeat this".to_owned(),
             Some(list) if list.entries > 0 && accepted != Some(list.hash.as_str()) => unaccepted(list, accepted),
             Some(list) => {
-                if self.change(SteerAdoption { step: Some(Step::Commit(true)) }).await?.count > 0 {
+                if self.change(UpdateAdoption { step: Some(Step::Commit(true)) }).await?.count > 0 {
                     info!(entries = list.entries, list = %list.hash, "an operator committed the adoption of the data of registry:2");
                     return Ok(Adoption { list: Some(list.clone()), ..self.adoption().await? });
                 }

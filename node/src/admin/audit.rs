@@ -12,9 +12,9 @@ use flotilla_proto::{
             AcceptTag, Ask, DeleteImage, DeleteRepository, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode,
             SetCollection, SetVoters, TransferLeader, Undelete,
         },
-        keeping::{Rollback, UndoRun},
         ownership::OWNERS_MAX,
         replication::{Order, SiteOrder, SteerReplication, SteerSite},
+        retention::{Rollback, UndoRun},
     },
     oci::{Algorithm, Digest, ImageName, Reference, RepositoryName, Selector, Tag},
 };

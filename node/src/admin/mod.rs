@@ -52,7 +52,7 @@ pub(crate) use trust::ScannerMetrics;
 pub(crate) use users::{ExplainObstacle, User};
 
 use crate::{
-    acme, auth::Access, backup, fencing::Ownership, gc::verify::Verifier, proxy::Proxy, registry::broken,
+    acme, auth::Access, backup, fencing::Fencing, gc::verify::Verifier, proxy::Proxy, registry::broken,
     second_store::SecondaryStore, stateless::FleetReports, webhooks::namespace as webhooks,
 };
 use flotilla_base::{audit::Audit, lifecycle::Lifecycle, limits::Pool};
@@ -82,9 +82,6 @@ use flotilla_proto::{
         },
         certificate::RetryCertificate,
         findings::SearchFindings,
-        keeping::{
-            GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
-        },
         load::GetLoad,
         namespaces::{
             AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces,
@@ -95,6 +92,9 @@ use flotilla_proto::{
         purge::{EmptyTrash, PurgeImage, PurgeSecondStore},
         replication::{ConfirmSite, GetReplication, ListDifferences, PlanTakeover, SteerReplication, SteerSite},
         repositories::{GetChart, GetDescription, PlanTag, SetDescription, TagImage},
+        retention::{
+            GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
+        },
         running::{ForgetSource, ListSources},
         storage::GetStorage,
         stores::{GetStores, ListBrokenImages, ReplaceStore, SwitchStore},
@@ -157,7 +157,7 @@ enum Sender {
 /// Answers all requests of operators.
 pub(crate) struct Operators {
     raft: Arc<RaftStore>,
-    ownership: Ownership,
+    fencing: Fencing,
     reporter: Reporter,
     access: Arc<Access>,
     desk: Desk,
@@ -184,7 +184,7 @@ pub(crate) struct Operators {
 /// The parts of a node that answer the requests of operators.
 pub(crate) struct Parts {
     pub(crate) reporter: Reporter,
-    pub(crate) ownership: Ownership,
+    pub(crate) fencing: Fencing,
     pub(crate) access: Arc<Access>,
     pub(crate) desk: Desk,
     pub(crate) verifier: Verifier,
@@ -203,7 +203,7 @@ impl Operators {
     pub(crate) fn new(parts: Parts) -> Arc<Self> {
         let Parts {
             reporter,
-            ownership,
+            fencing,
             access,
             desk,
             verifier,
@@ -218,7 +218,7 @@ impl Operators {
         Arc::new(Self {
             raft: reporter.raft.clone(),
             layer_release: LayerRelease::new(reporter.raft.clone(), desk.registry().clone()),
-            ownership,
+            fencing,
             reporter,
             access,
             images: images::Catalog::new(desk.registry().clone()),
@@ -325,7 +325,7 @@ impl Operators {
             Ask::GetPolicyHistory(asked) => reply::<GetPolicyHistory>(desk.policy_history(asked.text_of).await?),
             Ask::ListNamespaces(_) => reply::<ListNamespaces>(desk.namespaces().await?),
             Ask::GetNamespace(GetNamespace { namespace }) => reply::<GetNamespace>(
-                self.steward()?.namespace(namespaces::checked(&namespace)?).await.map_err(refused)?,
+                self.management()?.namespace(namespaces::checked(&namespace)?).await.map_err(refused)?,
             ),
             Ask::PlanNamespace(asked) => Ok(Reply::Plan(Box::new(self.plan_namespace(&desk, asked).await?))),
             Ask::ApplyNamespace(asked) => reply::<ApplyNamespace>(self.apply_namespace(&desk, asked).await?),
@@ -404,9 +404,9 @@ impl Operators {
                 reply::<UpgradeCluster>(upgrade::upgrade(&self.raft, dry_run).await?)
             }
             Ask::GetBackup(_) => reply::<GetBackup>(backup::status(&*self.raft, self.verifier.store()).await?),
-            Ask::TakeStore(_) => reply::<TakeStore>(Decided { message: self.ownership.take(&self.raft).await? }),
+            Ask::TakeStore(_) => reply::<TakeStore>(Decided { message: self.fencing.take(&self.raft).await? }),
             Ask::YieldStore(YieldStore { force }) => reply::<YieldStore>(Decided {
-                message: self.ownership.give_up(&self.raft, &self.lifecycle, force).await?,
+                message: self.fencing.give_up(&self.raft, &self.lifecycle, force).await?,
             }),
             Ask::GetStores(_) => reply::<GetStores>(self.secondary.status().await?),
             Ask::SwitchStore(asked) => reply::<SwitchStore>(self.secondary.switch(asked.accept_loss).await?),
@@ -429,37 +429,39 @@ impl Operators {
                 reply::<PurgeProxy>(self.proxy()?.purge(name.as_deref(), desk.request()).await?)
             }
             Ask::GetEvents(asked) => reply::<GetEvents>(events::events(&*self.raft, asked).await?),
-            Ask::GetPolicy(_) => reply::<GetPolicy>(self.steward()?.policy().await.map_err(refused)?),
+            Ask::GetPolicy(_) => reply::<GetPolicy>(self.management()?.policy().await.map_err(refused)?),
             Ask::PlanPolicy(PlanPolicy { text }) => {
                 Ok(Reply::Plan(Box::new(self.plan_policy(from, &desk, &text).await?)))
             }
             Ask::ApplyPolicy(ApplyPolicy { text, replaces, removes }) => reply::<ApplyPolicy>(
-                self.steward()?.apply(desk.actor(), &text, replaces, removes).await.map_err(refused)?,
+                self.management()?.apply(desk.actor(), &text, replaces, removes).await.map_err(refused)?,
             ),
             Ask::TestAccess(asked) => reply::<TestAccess>(self.access.test(asked).await),
             Ask::CheckAccess(asked) => reply::<CheckAccess>(self.check_access(&desk, asked).await?),
             Ask::ListAccess(asked) => reply::<ListAccess>(self.list_access(&desk, &asked.repository).await?),
             Ask::ListAccounts(asked) => {
-                reply::<ListAccounts>(self.steward()?.accounts(&asked.text).await.map_err(refused)?)
+                reply::<ListAccounts>(self.management()?.accounts(&asked.text).await.map_err(refused)?)
             }
             Ask::ShowAccount(asked) => {
-                reply::<ShowAccount>(self.steward()?.account(&asked.account).await.map_err(refused)?)
+                reply::<ShowAccount>(self.management()?.account(&asked.account).await.map_err(refused)?)
             }
-            Ask::BlockAccount(asked) => reply::<BlockAccount>(self.steward()?.block(asked).await.map_err(refused)?),
+            Ask::BlockAccount(asked) => reply::<BlockAccount>(self.management()?.block(asked).await.map_err(refused)?),
             Ask::UnblockAccount(asked) => {
-                reply::<UnblockAccount>(self.steward()?.unblock(&asked.account).await.map_err(refused)?)
+                reply::<UnblockAccount>(self.management()?.unblock(&asked.account).await.map_err(refused)?)
             }
             Ask::ReleaseName(asked) => {
-                reply::<ReleaseName>(self.steward()?.release(&asked.name).await.map_err(refused)?)
+                reply::<ReleaseName>(self.management()?.release(&asked.name).await.map_err(refused)?)
             }
-            Ask::ListUsers(_) => reply::<ListUsers>(self.steward()?.list_users().await.map_err(refused)?),
-            Ask::AddUser(asked) => reply::<AddUser>(self.steward()?.add_user(asked).await.map_err(refused)?),
+            Ask::ListUsers(_) => reply::<ListUsers>(self.management()?.list_users().await.map_err(refused)?),
+            Ask::AddUser(asked) => reply::<AddUser>(self.management()?.add_user(asked).await.map_err(refused)?),
             Ask::ResetPassword(asked) => {
-                reply::<ResetPassword>(self.steward()?.reset_password(asked).await.map_err(refused)?)
+                reply::<ResetPassword>(self.management()?.reset_password(asked).await.map_err(refused)?)
             }
-            Ask::RemoveUser(asked) => reply::<RemoveUser>(self.steward()?.remove_user(asked).await.map_err(refused)?),
+            Ask::RemoveUser(asked) => {
+                reply::<RemoveUser>(self.management()?.remove_user(asked).await.map_err(refused)?)
+            }
             Ask::ImportUsers(asked) => {
-                reply::<ImportUsers>(self.steward()?.import_users(asked).await.map_err(refused)?)
+                reply::<ImportUsers>(self.management()?.import_users(asked).await.map_err(refused)?)
             }
             Ask::EditRobot(asked) => {
                 reply::<EditRobot>(self.robots()?.edit(&manager()?, asked).await.map_err(refused)?)

@@ -59,13 +59,13 @@ fn harbor_format(webhook: &mut AddWebhook) -> Result<Option<wire::HarborFormat>>
 impl Operators {
     pub(super) async fn plan_namespace(&self, desk: &Desk, asked: PlanNamespace) -> Result<DocumentPlan> {
         let name = checked(&asked.namespace)?;
-        let planned = self.steward()?.plan_namespace(name, &asked.text, desk.author()).await.map_err(refused)?;
+        let planned = self.management()?.plan_namespace(name, &asked.text, desk.author()).await.map_err(refused)?;
         desk.with_trust(planned.plan, Some(name), planned.record).await
     }
 
     pub(super) async fn apply_namespace(&self, desk: &Desk, asked: ApplyNamespace) -> Result<Plan> {
         checked(&asked.namespace)?;
-        self.steward()?.apply_namespace(asked, desk.actor(), desk.author()).await.map_err(refused)
+        self.management()?.apply_namespace(asked, desk.actor(), desk.author()).await.map_err(refused)
     }
 
     pub(super) async fn add_webhook(&self, desk: &Desk, asked: AddWebhook) -> Result<()> {
@@ -214,8 +214,14 @@ impl Desk {
         }
         let receiver = webhooks::Receiver { namespace: &namespace, name: &name, target: &target };
         let sent = sender.send_test(self.registry().metadata().view()?, receiver, self.actor()).await?;
-        self.change(wire::NoteDeliveries { namespace, name, id: target.id, cursor: 0, deliveries: vec![sent.clone()] })
-            .await?;
+        self.change(wire::RecordDeliveries {
+            namespace,
+            name,
+            id: target.id,
+            cursor: 0,
+            deliveries: vec![sent.clone()],
+        })
+        .await?;
         Ok(delivery(sent))
     }
 }

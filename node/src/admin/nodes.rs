@@ -5,19 +5,19 @@ use anyhow::{Context, anyhow, bail};
 use flotilla_base::config::address;
 use flotilla_metadata::MetadataStore;
 use flotilla_proto::admin::Refused;
-use flotilla_proto::{admin::Seats, wire::metadata as wire};
+use flotilla_proto::{admin::Membership, wire::metadata as wire};
 use flotilla_raft::{ChangeError, Node, NodeChange, RaftStore};
 use tokio::time::Instant;
 use tracing::info;
 
 /// Removes a node.
-pub(super) async fn remove(raft: &RaftStore, node: &str) -> anyhow::Result<Seats> {
+pub(super) async fn remove(raft: &RaftStore, node: &str) -> anyhow::Result<Membership> {
     let nodes = members(raft).await?;
     change(raft, NodeChange::Remove(find(&nodes, node)?.id)).await
 }
 
 /// Removes a node and gives its seat to the learner `by`, or to the best one.
-pub(super) async fn replace(raft: &RaftStore, node: &str, by: Option<&str>) -> anyhow::Result<Seats> {
+pub(super) async fn replace(raft: &RaftStore, node: &str, by: Option<&str>) -> anyhow::Result<Membership> {
     let nodes = members(raft).await?;
     let (old, by) = (find(&nodes, node)?, by.map(|by| find(&nodes, by)).transpose()?);
     // Otherwise, nodes in the wrong order would remove the new one.
@@ -29,20 +29,20 @@ pub(super) async fn replace(raft: &RaftStore, node: &str, by: Option<&str>) -> a
 }
 
 /// Makes a learner a voter.
-pub(super) async fn promote(raft: &RaftStore, node: &str) -> anyhow::Result<Seats> {
+pub(super) async fn promote(raft: &RaftStore, node: &str) -> anyhow::Result<Membership> {
     let nodes = members(raft).await?;
     change(raft, NodeChange::Promote(find(&nodes, node)?.id)).await
 }
 
 /// Hands leadership over to the voter `to`, or to the best one.
-pub(super) async fn transfer(raft: &RaftStore, to: Option<&str>) -> anyhow::Result<Seats> {
+pub(super) async fn transfer(raft: &RaftStore, to: Option<&str>) -> anyhow::Result<Membership> {
     let nodes = members(raft).await?;
     let to = to.map(|to| find(&nodes, to)).transpose()?;
     change(raft, NodeChange::Transfer(to.map(|to| to.id))).await
 }
 
 /// Sets the number of voters that the cluster should have.
-pub(super) async fn set_voters(raft: &RaftStore, count: u32) -> anyhow::Result<Seats> {
+pub(super) async fn set_voters(raft: &RaftStore, count: u32) -> anyhow::Result<Membership> {
     if ![1, 3, 5, 7].contains(&count) {
         bail!(Refused("the number of voters must be 1, 3, 5 or 7".to_owned()));
     }
@@ -86,7 +86,7 @@ fn has_host(address: &str, text: &str) -> bool {
     host == text || host.split('.').next() == Some(text) && text.parse::<u64>().is_err()
 }
 
-async fn change(raft: &RaftStore, change: NodeChange) -> anyhow::Result<Seats> {
+async fn change(raft: &RaftStore, change: NodeChange) -> anyhow::Result<Membership> {
     raft.change_nodes(change, Instant::now() + LEADER_WAIT).await.map_err(|error| match error {
         ChangeError::Refused(reason) => anyhow!(Refused(reason)),
         ChangeError::Unavailable(reason) => anyhow!(reason),
@@ -104,13 +104,13 @@ async fn change(raft: &RaftStore, change: NodeChange) -> anyhow::Result<Seats> {
 }
 
 /// The members as this node knows them, without `removed`.
-fn seats(raft: &RaftStore, removed: Option<u64>) -> anyhow::Result<Seats> {
+fn seats(raft: &RaftStore, removed: Option<u64>) -> anyhow::Result<Membership> {
     let status = raft.status();
     let left = status.nodes.iter().filter(|node| Some(node.id) != removed);
     let (voters, learners): (Vec<&Node>, Vec<&Node>) = left.partition(|node| node.voter);
     let ids = |nodes: Vec<&Node>| nodes.iter().map(|node| node.id).collect();
     let wanted = raft.view()?.cluster()?.voters;
-    Ok(Seats { voters: ids(voters), learners: ids(learners), leader: status.leader, wanted })
+    Ok(Membership { voters: ids(voters), learners: ids(learners), leader: status.leader, wanted })
 }
 
 #[cfg(test)]

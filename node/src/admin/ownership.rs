@@ -1,4 +1,4 @@
-//! Requests of admins that create, transfer and delete namespaces. `auth::steward::ownership` changes the rights; this file deals
+//! Requests of admins that create, transfer and delete namespaces. `auth::management::ownership` changes the rights; this file deals
 //! with the repositories.
 
 use super::{
@@ -80,7 +80,7 @@ impl Operators {
     }
 
     async fn preview_ownership(&self, namespace: &str, change: OwnershipChange) -> Result<OwnershipEffects> {
-        Ok(self.steward()?.plan_ownership(checked(namespace)?, change).await.map_err(refused)?.report)
+        Ok(self.management()?.plan_ownership(checked(namespace)?, change).await.map_err(refused)?.report)
     }
 
     async fn change_ownership(
@@ -89,9 +89,9 @@ impl Operators {
         namespace: &str,
         change: OwnershipChange,
     ) -> Result<OwnershipEffects> {
-        let steward = self.steward()?;
-        let plan = steward.plan_ownership(checked(namespace)?, change).await.map_err(refused)?;
-        steward.apply_ownership(plan, desk.actor()).await.map_err(refused)
+        let management = self.management()?;
+        let plan = management.plan_ownership(checked(namespace)?, change).await.map_err(refused)?;
+        management.apply_ownership(plan, desk.actor()).await.map_err(refused)
     }
 }
 

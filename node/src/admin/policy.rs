@@ -7,7 +7,7 @@ use flotilla_proto::{admin::overview::PolicyVersion, metadata::POLICY_VERSIONS};
 
 impl Operators {
     pub(super) async fn plan_policy(&self, from: &Sender, desk: &Desk, text: &str) -> Result<DocumentPlan> {
-        let (mut plan, record) = self.steward()?.plan_with_record(text).await.map_err(refused)?;
+        let (mut plan, record) = self.management()?.plan_with_record(text).await.map_err(refused)?;
         if let (Sender::User(user), Some(next)) = (from, &record)
             && user.policy.role(&user.caller) == Role::Admin
             && Policy::role_under(next.clone(), &user.caller) != Role::Admin

@@ -11,8 +11,8 @@ use flotilla_metadata::clock;
 use flotilla_proto::{
     admin::{
         Refused,
-        keeping::{DeletedRepository, UndeleteRepository},
         repositories::{Description, PlanTag, SetDescription, TagImage},
+        retention::{DeletedRepository, UndeleteRepository},
     },
     browse::Time,
     metadata::changes::UndeleteRepositoryOutcome,

@@ -12,7 +12,7 @@ use flotilla_metadata::{View, clock, state::paths};
 use flotilla_proto::{
     admin::{
         Refused, Why,
-        keeping::{Retention, Rollback, Run, Undone, Usage, Used},
+        retention::{Retention, Rollback, Run, Undone, Usage, Used},
     },
     browse::Time,
     oci::Reference,

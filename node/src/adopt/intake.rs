@@ -29,7 +29,7 @@ use std::{
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use uuid::Uuid;
-use wire::{AdoptObstacle, adopt_item, steer_adoption::Step};
+use wire::{AdoptObstacle, adopt_item, update_adoption::Step};
 
 /// Maximum number of findings that the state keeps. The log has all.
 const FINDINGS_MAX: usize = 1_000;
@@ -63,7 +63,7 @@ impl Adopter {
     async fn report(&self, report: wire::AdoptionReport) -> Result<()> {
         ensure!((self.leads)(), "another node is the leader now, and repeats the pass");
         let step = Some(Step::Report(wire::AdoptionReport { pass: self.pass, ..report }));
-        self.registry.metadata().change(wire::SteerAdoption { step }).await?;
+        self.registry.metadata().change(wire::UpdateAdoption { step }).await?;
         Ok(())
     }
 

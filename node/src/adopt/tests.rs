@@ -16,7 +16,7 @@ use flotilla_client::progress::Progress;
 use flotilla_metadata::{Command, MetadataStore as _, local::LocalStore, state::invariants};
 use flotilla_proto::{
     admin::adoption::{Adoption, CommitAdoption},
-    admin::{adoption::Report, keeping::Rollback},
+    admin::{adoption::Report, retention::Rollback},
     metadata::FEATURE_LEVEL,
     oci::Digest,
     wire::metadata as wire,
@@ -29,7 +29,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 use tokio_util::sync::CancellationToken;
-use wire::steer_adoption::Step;
+use wire::update_adoption::Step;
 
 struct World {
     old: OldTree,
@@ -62,7 +62,7 @@ impl World {
             }),
             Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: FEATURE_LEVEL }),
             Command::ConfigureEvents(wire::ConfigureEvents { settings, endpoints: Vec::new() }),
-            Command::SteerAdoption(wire::SteerAdoption { step: Some(Step::Begin(false)) }),
+            Command::UpdateAdoption(wire::UpdateAdoption { step: Some(Step::Begin(false)) }),
         ] {
             metadata.apply(command).unwrap();
         }
@@ -214,7 +214,7 @@ async fn a_later_pass_takes_what_has_changed_there_and_leaves_what_has_changed_h
     world.desk.delete("app", &removed).await.unwrap();
     let access = Access::open().with_state(world.metadata.clone(), None);
     access
-        .steward()
+        .management()
         .unwrap()
         .apply(None, "rules: []\nimmutable: [{repositories: app, tags: 'v*'}]", 0, None)
         .await

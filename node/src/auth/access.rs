@@ -1,8 +1,8 @@
 //! Finds the caller of a request and the policy in force.
 
 use super::{
-    BlockTickets, Caller, People, Person, Policy, Realm, Resource, Steward, StoredLogins, Tickets, Users, Workload,
-    Workloads,
+    AccessManagement, BlockTickets, Caller, Person, Policy, Realm, Resource, Sso, StoredLogins, Tickets, Users,
+    Workload, Workloads,
     foreign::ForeignLogins,
     local_users::{self, LocalUsers, token_stamp},
     records::{LoginFacts, Records, Stored},
@@ -52,7 +52,7 @@ pub(crate) struct Access {
     local_users: Option<LocalUsers>,
     tokens: Option<Tokens>,
     workloads: Workloads,
-    people: People,
+    sso: Sso,
     own: OnceLock<Own>,
     tickets: OnceLock<Tickets>,
     block_tickets: OnceLock<BlockTickets>,
@@ -153,7 +153,7 @@ impl Access {
             local_users: None,
             tokens,
             workloads: Workloads::default(),
-            people: People::default(),
+            sso: Sso::default(),
             own: OnceLock::new(),
             tickets: OnceLock::new(),
             block_tickets: OnceLock::new(),
@@ -168,8 +168,8 @@ impl Access {
     }
 
     /// Adds the sources of people. Call it before [`Access::with_state`].
-    pub(crate) fn with_people(self, people: People) -> Self {
-        Self { people, ..self }
+    pub(crate) fn with_sso(self, sso: Sso) -> Self {
+        Self { sso, ..self }
     }
 
     /// See [`Config::users_need_rules`](flotilla_base::config::Config::users_need_rules).
@@ -190,7 +190,7 @@ impl Access {
         }
 
         let robots = Robots::new(records.clone());
-        let logins = StoredLogins::new(records.clone(), self.workloads.clone(), self.people.clone());
+        let logins = StoredLogins::new(records.clone(), self.workloads.clone(), self.sso.clone());
         Self { replicated: Some(Replicated { records, robots, logins }), ..self }
     }
 
@@ -268,8 +268,8 @@ impl Access {
     }
 
     /// Operations on the cluster's policy, if there is a state.
-    pub(crate) fn steward(&self) -> Option<Steward<'_>> {
-        self.replicated.as_ref().map(|Replicated { records, robots, logins }| Steward {
+    pub(crate) fn management(&self) -> Option<AccessManagement<'_>> {
+        self.replicated.as_ref().map(|Replicated { records, robots, logins }| AccessManagement {
             access: self,
             records,
             robots,
@@ -283,8 +283,8 @@ impl Access {
     }
 
     /// The sources of people.
-    pub(crate) fn people(&self) -> &People {
-        &self.people
+    pub(crate) fn sso(&self) -> &Sso {
+        &self.sso
     }
 
     pub(super) fn records(&self) -> Option<&Arc<Records>> {
@@ -366,14 +366,14 @@ impl Access {
     pub(super) fn password_realm(&self) -> Option<&str> {
         let realm = self.passwords.as_ref().map(|passwords| passwords.realm.as_str());
         realm.or_else(|| {
-            let has_sources = !self.workloads.is_empty() || !self.people.is_empty();
+            let has_sources = !self.workloads.is_empty() || !self.sso.is_empty();
             (has_sources || self.has_records() && !self.asks_nobody_to_log_in()).then_some(REALM)
         })
     }
 
     /// True if the configuration has a section `auth`.
     pub(crate) fn has_users(&self) -> bool {
-        self.passwords.is_some() || self.tokens.is_some() || !self.workloads.is_empty() || !self.people.is_empty()
+        self.passwords.is_some() || self.tokens.is_some() || !self.workloads.is_empty() || !self.sso.is_empty()
     }
 
     /// The path of the cluster's token service, if clients are not sent to it now.
@@ -490,7 +490,7 @@ impl Access {
         let (Caller::Person(person), Some(login), Some(replicated)) = (caller, caller.login(), &self.replicated) else {
             return Ok(caller.clone());
         };
-        let found = self.people.review_now(&replicated.records, &person.key).await?;
+        let found = self.sso.review_now(&replicated.records, &person.key).await?;
         let mut caller = replicated.logins.resume(login).await?;
         if let (Caller::Person(person), Some(found)) = (&mut caller, found) {
             Arc::make_mut(person).former_password_until_wall = found.former_password_until_wall;
@@ -510,7 +510,7 @@ impl Access {
         if !self.is_for_directory(user).await {
             return None;
         }
-        Some(match self.people.verify(self.records().cloned(), user, password, client, freshness).await {
+        Some(match self.sso.verify(self.records().cloned(), user, password, client, freshness).await {
             Ok(person) if self.is_in_file(person.name.split_once(':').unwrap_or_default().1).await => {
                 Err(NotVerified::Wrong)
             }
@@ -519,7 +519,7 @@ impl Access {
     }
 
     pub(super) async fn is_for_directory(&self, user: &str) -> bool {
-        self.people.has_passwords() && !self.is_in_file(user).await && !self.is_in_file(&user.to_lowercase()).await
+        self.sso.has_passwords() && !self.is_in_file(user).await && !self.is_in_file(&user.to_lowercase()).await
     }
 
     /// The user name in Basic credentials, if such a user exists; the password is not verified. An unknown name may be a password
@@ -537,7 +537,7 @@ impl Access {
 
     /// The same for a name that was typed with a password.
     pub(crate) async fn known_user(&self, user: String) -> Option<String> {
-        if self.is_in_file(&user).await { Some(user) } else { self.people.guessed_name(&user) }
+        if self.is_in_file(&user).await { Some(user) } else { self.sso.guessed_name(&user) }
     }
 
     async fn bearer(&self, token: &str) -> Result<Caller, NotVerified> {
@@ -573,7 +573,7 @@ impl Access {
             Some(Proof::Login { id }) => replicated()?.logins.resume(&id).await,
             Some(Proof::Account { key, stamp, revision, source, groups }) => {
                 let asked = Asked { revision, mono: 0 };
-                self.people.life(&source)?;
+                self.sso.life(&source)?;
                 let name = name.to_string();
                 let person = Person { name, groups, source, key, password_stamp: stamp, asked, ..Person::default() };
                 self.admit(Arc::new(person)).map(Caller::Person)

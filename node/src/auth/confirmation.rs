@@ -3,7 +3,7 @@
 
 use super::records::Error;
 use flotilla_client::words::count;
-use flotilla_proto::admin::keeping::Removals;
+use flotilla_proto::admin::retention::Removals;
 use flotilla_proto::{metadata::CONTENT_LEVEL, wire::metadata as wire};
 
 pub(super) fn retention(policy: &wire::Policy) -> &[wire::RetentionRule] {
@@ -23,7 +23,7 @@ pub(super) fn succeed(next: &mut wire::Policy, in_force: &wire::Policy, cluster:
     if in_force.version > 0 && retention(next) == retention(in_force) {
         next.retention_version =
             if in_force.retention_version > 0 { in_force.retention_version } else { in_force.version };
-        next.confirmed = cluster.keeping.as_ref().is_some_and(|keeping| keeping.confirmed);
+        next.confirmed = cluster.retention.as_ref().is_some_and(|retention| retention.confirmed);
     }
 }
 

@@ -21,7 +21,7 @@ use super::{
 use flotilla_base::config::{YamlFix, read_yaml};
 use flotilla_client::text::visible;
 use flotilla_proto::{
-    admin::access::{Mistake, POLICY_BYTES_MAX},
+    admin::access::{POLICY_BYTES_MAX, ValidationError},
     wire::metadata as wire,
 };
 use prost::Message as _;
@@ -73,7 +73,7 @@ pub(super) struct Document {
 /// Collects the mistakes of a document.
 #[derive(Default)]
 struct Reader {
-    mistakes: Vec<Mistake>,
+    mistakes: Vec<ValidationError>,
     /// Set if the text is not valid YAML.
     yaml_fix: Option<YamlFix>,
 }
@@ -120,12 +120,12 @@ fn nearest(word: &str, known: &[&str]) -> String {
 
 impl Document {
     /// Reads a document, or names all its mistakes.
-    pub(super) fn read(text: &str) -> Result<Self, Vec<Mistake>> {
+    pub(super) fn read(text: &str) -> Result<Self, Vec<ValidationError>> {
         Self::read_for(None, text)
     }
 
     /// The same for the policy or a namespace.
-    pub(super) fn read_for(namespace: Option<&str>, text: &str) -> Result<Self, Vec<Mistake>> {
+    pub(super) fn read_for(namespace: Option<&str>, text: &str) -> Result<Self, Vec<ValidationError>> {
         let mut reader = Reader::default();
         let document = match namespace {
             Some(name) => reader.namespace(name, text),
@@ -252,7 +252,7 @@ impl Document {
 impl Reader {
     fn note(&mut self, place: &str, problem: impl Into<String>, fix: impl Into<String>) {
         if self.mistakes.len() < MISTAKES_MAX {
-            self.mistakes.push(Mistake { place: place.to_owned(), problem: problem.into(), fix: fix.into() });
+            self.mistakes.push(ValidationError { place: place.to_owned(), problem: problem.into(), fix: fix.into() });
         }
     }
 

@@ -1,5 +1,5 @@
 //! Local users: their passwords are in the replicated metadata (`docs/users.md`). This file verifies and changes passwords, and
-//! `steward::users` has the operations of admins.
+//! `management::users` has the operations of admins.
 //!
 //! For the rest of `auth`, they are users of the password file: [`LocalUsers`] stands in front of that file, and passes on the names
 //! for which it has no record. So rules, blocks, throttling and sessions work alike for both, and an import changes nobody's access.

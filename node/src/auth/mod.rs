@@ -2,7 +2,7 @@
 //! the registry's operations require. This module does not depend on HTTP. Read `policy`, then `grant`.
 //!
 //! Callers come from `local_users`, `htpasswd`, `sso`, `robots`, `workloads`, `stored_logins` and `token`; `access`
-//! chooses among them. `records` reads what the cluster's state says about access, and `steward` changes its policy.
+//! chooses among them. `records` reads what the cluster's state says about access, and `management` changes its policy.
 //! `intersection` keeps revocations in force after a restore and at a standby.
 //!
 //! Every way to log in ends in a `Caller`: a name and its groups. The form of a password decides who verifies it:
@@ -30,6 +30,7 @@ mod left_behind;
 pub(crate) mod local_users;
 mod login;
 mod lookup;
+mod management;
 mod obstacle;
 mod open_rules;
 mod own_access;
@@ -41,7 +42,6 @@ mod records;
 pub(crate) mod robots;
 mod rules;
 pub(crate) mod sso;
-mod steward;
 mod stored_logins;
 pub(crate) mod suspension;
 #[cfg(test)]
@@ -63,14 +63,14 @@ pub(crate) use htpasswd::Htpasswd;
 pub(crate) use htpasswd::{PasswordFile, stamp_of};
 pub(crate) use login::{Login, Logins};
 pub(crate) use lookup::{ANONYMOUS, Lookup};
+pub(crate) use management::AccessManagement;
+pub(crate) use management::{Audience, Author, OwnershipChange};
 pub(crate) use obstacle::Obstacle;
 pub(crate) use pattern::{covers, matches};
 pub(crate) use policy::Role;
 pub(crate) use policy::{Denied, Policy, Rule, Who};
 pub(crate) use records::Error;
-pub(crate) use sso::{People, Person};
-pub(crate) use steward::Steward;
-pub(crate) use steward::{Audience, Author, OwnershipChange};
+pub(crate) use sso::{Person, Sso};
 pub(crate) use stored_logins::{Begun, StoredLogins};
 pub(crate) use tickets::Tickets;
 pub(crate) use token::Resource;

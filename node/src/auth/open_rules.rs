@@ -7,7 +7,7 @@ use super::{
     Right,
     rules::{ANYONE, AUTHENTICATED},
 };
-use flotilla_proto::{admin::access::Mistake, metadata::SAFE_ACCESS_LEVEL, wire::metadata as wire};
+use flotilla_proto::{admin::access::ValidationError, metadata::SAFE_ACCESS_LEVEL, wire::metadata as wire};
 
 /// True if the rule lets anonymous clients do more than pull, and its author may not have meant them.
 fn is_leftover(rule: &wire::PolicyRule, applied_with_auth: Option<bool>) -> bool {
@@ -43,7 +43,7 @@ pub(super) fn check_successor(
     in_force: &wire::Policy,
     has_auth: bool,
     level: u32,
-) -> Option<Mistake> {
+) -> Option<ValidationError> {
     // The successor of an open policy still counts as written without `auth`. Otherwise any edit of the old file, or a pipeline
     // that applies it, would open the registry again.
     let continues_open_policy = in_force.version > 0 && first_leftover(in_force).is_some();
@@ -54,7 +54,7 @@ pub(super) fn check_successor(
         true => "first apply a policy in which `$all` can only pull",
         false => "name their repositories instead of `**`",
     };
-    Some(Mistake {
+    Some(ValidationError {
         place: format!("rule {}", position + 1),
         problem: "`$all` would let anonymous clients change images, although this registry has `auth`".to_owned(),
         fix: format!("write `$authenticated`; if you mean anonymous clients, {other_way}"),

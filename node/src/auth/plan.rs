@@ -6,9 +6,9 @@ use super::document::Item;
 use crate::warning::Warning;
 use flotilla_proto::{
     admin::{
-        access::{Mistake, Plan},
-        keeping::Removals,
+        access::{Plan, ValidationError},
         ownership::NamespaceChange,
+        retention::Removals,
     },
     trust::Blocks,
 };
@@ -21,7 +21,7 @@ pub(crate) struct DocumentPlan {
     pub(crate) is_new: bool,
     pub(crate) changes: Vec<Change>,
     pub(crate) warnings: Vec<Warning>,
-    pub(crate) mistakes: Vec<Mistake>,
+    pub(crate) mistakes: Vec<ValidationError>,
     pub(crate) removals: Option<Removals>,
     pub(crate) blocks: Option<Blocks>,
 }

@@ -258,7 +258,7 @@ impl Robots {
             Ok(secret.map(|secret| (name, record, secret, mono)))
         });
         let (name, record, secret, mono) = found.await?.ok_or(NotVerified::Wrong)?;
-        self.note_former_use(&name, &record, &secret, mono);
+        self.record_former_use(&name, &record, &secret, mono);
         if has_ended(&secret, mono) {
             return Err(NotVerified::Ended("this robot account secret has expired or was rotated: use a new one"));
         }
@@ -271,7 +271,7 @@ impl Robots {
     }
 
     /// Stores the day of use of some robots, at most once a day for each. Returns their number.
-    pub(crate) async fn note_uses(&self) -> Result<u64, Error> {
+    pub(crate) async fn record_uses(&self) -> Result<u64, Error> {
         let names: Vec<String> = self.used.lock().iter().take(WORK_MAX).cloned().collect();
         if names.is_empty() {
             return Ok(0);

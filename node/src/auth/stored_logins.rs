@@ -2,7 +2,7 @@
 //! which lasts only minutes, or for the password of the directory, which it should not keep. People also get one for the web page.
 
 use super::{
-    Caller, Logins, NotVerified, People, Person, Workload, Workloads,
+    Caller, Logins, NotVerified, Person, Sso, Workload, Workloads,
     records::{Error, Records, hash, unavailable},
     sso::{Callback, accounts},
 };
@@ -35,7 +35,7 @@ const LISTED_MAX: usize = 10_000;
 pub(crate) struct StoredLogins {
     records: Arc<Records>,
     workloads: Workloads,
-    people: People,
+    sso: Sso,
 }
 
 /// A new login.
@@ -71,8 +71,8 @@ fn random_id() -> Bytes {
 }
 
 impl StoredLogins {
-    pub(super) fn new(records: Arc<Records>, workloads: Workloads, people: People) -> Self {
-        Self { records, workloads, people }
+    pub(super) fn new(records: Arc<Records>, workloads: Workloads, sso: Sso) -> Self {
+        Self { records, workloads, sso }
     }
 
     /// True if a password or a cookie has the form of a login's secret.
@@ -110,7 +110,7 @@ impl StoredLogins {
     }
 
     async fn begin_for(&self, person: &Person, purpose: Purpose<'_>) -> Result<Begun, Error> {
-        let life = self.people.life_for(person).map_err(|error| Error::Conflict(error.to_string()))?;
+        let life = self.sso.life_for(person).map_err(|error| Error::Conflict(error.to_string()))?;
         let (kind, life, callback) = match purpose {
             Purpose::Client => (LoginKind::Client, life, None),
             Purpose::Api => (LoginKind::Client, life.min(API_LIFE), None),
@@ -223,7 +223,7 @@ impl StoredLogins {
             return Ok(Caller::Workload(Arc::new(Workload { name, groups, source, login: Some(id) })));
         }
         let account = view.account(&login.name).map_err(unavailable)?.ok_or(NotVerified::Wrong)?;
-        self.people.still_accepts(view, &account)?;
+        self.sso.still_accepts(view, &account)?;
         if !has_present_password(&account.record, &account.record.account) {
             return Err(accounts::NEW_PASSWORD);
         }

@@ -74,33 +74,33 @@ fn each_mistake_is_named_with_its_place_and_its_fix() {
 #[tokio::test]
 async fn a_document_keeps_its_comments_and_replaces_only_its_version() {
     let access = open_registry(FEATURE_LEVEL);
-    let steward = access.steward().unwrap();
-    let configured = steward.policy().await.unwrap().text;
+    let management = access.management().unwrap();
+    let configured = management.policy().await.unwrap().text;
     assert!(configured.starts_with("version: 0\n") && configured.contains(r#"users: ["$all"]"#), "{configured}");
-    assert!(steward.plan(&configured).await.unwrap().changes.is_empty());
+    assert!(management.plan(&configured).await.unwrap().changes.is_empty());
 
-    let plan = steward.apply(None, FIRST, 0, None).await.unwrap();
+    let plan = management.apply(None, FIRST, 0, None).await.unwrap();
     assert_eq!((plan.version, plan.changes.len(), plan.warnings.len()), (1, 3, 2), "{plan:?}");
-    let got = steward.policy().await.unwrap().text;
+    let got = management.policy().await.unwrap().text;
     assert_eq!(got, format!("version: 1\n{FIRST}"));
-    assert!(matches!(steward.apply(None, FIRST, 0, None).await, Err(Error::Conflict(_))));
-    assert!(!steward.plan(FIRST).await.unwrap().is_new);
+    assert!(matches!(management.apply(None, FIRST, 0, None).await, Err(Error::Conflict(_))));
+    assert!(!management.plan(FIRST).await.unwrap().is_new);
 
     let [mine, theirs] = ["bob", "eve"].map(|user| got.replace("ann", user));
     assert_eq!(
-        steward.apply(None, &mine, 1, None).await.unwrap().changes,
+        management.apply(None, &mine, 1, None).await.unwrap().changes,
         ["- group team-pay: ann", "+ group team-pay: bob"]
     );
-    let [again, late] = [steward.plan(&mine).await.unwrap(), steward.plan(&theirs).await.unwrap()];
+    let [again, late] = [management.plan(&mine).await.unwrap(), management.plan(&theirs).await.unwrap()];
     assert!(!again.is_new && again.mistakes.is_empty() && !late.is_new, "{again:?}");
     assert_eq!(late.mistakes[0].problem, "the file was made from version 1, but version 2 is in force");
-    assert!(matches!(steward.apply(None, &theirs, 2, None).await, Err(Error::Invalid(_))));
+    assert!(matches!(management.apply(None, &theirs, 2, None).await, Err(Error::Invalid(_))));
 
     // What is printed can be applied, whatever the layout was.
     for (version, text) in (2..).zip([r#"{"version": 2, "rules": []}"#, "---\n  rules: []\n  groups: {'x y': ['ä\"']}"])
     {
-        steward.apply(None, text, version, None).await.unwrap();
-        let plan = steward.plan(&steward.policy().await.unwrap().text).await.unwrap();
+        management.apply(None, text, version, None).await.unwrap();
+        let plan = management.plan(&management.policy().await.unwrap().text).await.unwrap();
         assert!(plan.version == version + 1 && !plan.is_new && plan.mistakes.is_empty(), "{plan:?}");
     }
 }
@@ -108,11 +108,11 @@ async fn a_document_keeps_its_comments_and_replaces_only_its_version() {
 #[tokio::test]
 async fn a_check_names_the_rule_and_the_group() {
     let access = open_registry(FEATURE_LEVEL);
-    let steward = access.steward().unwrap();
-    steward.apply(None, FIRST, 0, None).await.unwrap();
+    let management = access.management().unwrap();
+    management.apply(None, FIRST, 0, None).await.unwrap();
     let check = async |user: &str, groups: &[&str]| {
         let (user, groups) = (user.to_owned(), groups.iter().map(|group| (*group).to_owned()).collect());
-        steward
+        management
             .check(
                 Audience::Operator,
                 CheckAccess { user, groups, action: "pull".to_owned(), repository: String::new() },
@@ -238,7 +238,7 @@ fn a_mistake_in_a_source_of_people_stops_the_start() {
         assert!(said.contains(expected), "{text}: {said}");
     }
     let broken = load(&secure("userfilter: '(&(uid={user})'")).unwrap().config;
-    assert!(People::open(&broken).is_err_and(|error| format!("{error:#}").contains("is not a valid LDAP filter")));
+    assert!(Sso::open(&broken).is_err_and(|error| format!("{error:#}").contains("is not a valid LDAP filter")));
 }
 
 #[tokio::test]
@@ -249,7 +249,7 @@ async fn exclusions_and_classes_only_work_in_rules_for_tags() {
         "repositories: a, tags: '[0-9]'",
     ] {
         let text = format!("rules: []\nimmutable: [{{{rule}}}]");
-        open_registry(7).steward().unwrap().apply(None, &text, 0, None).await.unwrap();
+        open_registry(7).management().unwrap().apply(None, &text, 0, None).await.unwrap();
     }
 
     for text in [
@@ -258,6 +258,6 @@ async fn exclusions_and_classes_only_work_in_rules_for_tags() {
         "rules: []\nimmutable: [{repositories: a, tags: 'v[0-9'}]",
         "rules: []\nimmutable: [{repositories: a, tags: 'v[0-9]+'}]",
     ] {
-        open_registry(7).steward().unwrap().apply(None, text, 0, None).await.unwrap_err();
+        open_registry(7).management().unwrap().apply(None, text, 0, None).await.unwrap_err();
     }
 }

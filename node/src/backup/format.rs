@@ -69,12 +69,12 @@ impl Place {
     }
 
     /// Key of a new note, written at the replicated time `mono_ms`.
-    pub(crate) fn note_key(&self, mono_ms: u64, sha256: &str) -> Result<Key, KeyError> {
+    pub(crate) fn record_key(&self, mono_ms: u64, sha256: &str) -> Result<Key, KeyError> {
         Key::archived(&format!("{}{mono_ms:020}-{sha256}-{}", self.notes(), random()))
     }
 
     /// The replicated time in the key of a note.
-    pub(crate) fn note_mono(key: &str) -> Option<u64> {
+    pub(crate) fn record_mono(key: &str) -> Option<u64> {
         key.rsplit('/').next()?.split('-').next()?.parse().ok()
     }
 

@@ -88,7 +88,7 @@ impl Continuation {
 }
 
 /// Records that the cluster at `new` has taken the store from the one at `old`.
-pub(crate) async fn note_replaced(store: &dyn BlobStore, new: &Place, old: &Place) -> anyhow::Result<()> {
+pub(crate) async fn record_replaced(store: &dyn BlobStore, new: &Place, old: &Place) -> anyhow::Result<()> {
     if replaced_by(store, new).await?.contains(old) {
         return Ok(());
     }
@@ -199,7 +199,7 @@ mod tests {
         run("c").await;
         assert_eq!([successor("a").await, successor("b").await, successor("c").await], ["c", "c", ""]);
         for other in ["b", "c"] {
-            note_replaced(&store, &place("a"), &place(other)).await.unwrap();
+            record_replaced(&store, &place("a"), &place(other)).await.unwrap();
         }
         assert_eq!([successor("a").await, successor("c").await], ["", "a"], "the store was taken back");
         assert!(!Lineage::read(&store).await.unwrap().continues(&place("c"), &place("a")));

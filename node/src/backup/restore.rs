@@ -369,7 +369,7 @@ impl Successor {
         };
         Parent { place: source.archive.place.clone(), last }.link(blobs, &new.place()).await?;
         if let Some(old) = owner.map(Place::from).filter(|old| *old != source.archive.place) {
-            lineage::note_replaced(blobs, &new.place(), &old).await?;
+            lineage::record_replaced(blobs, &new.place(), &old).await?;
         }
         ensure_owner(blobs, owner).await?;
         new.marker().write(blobs).await?;

@@ -59,8 +59,8 @@ impl Browser {
             let ((delays, gc), selected) = (view.gc()?, going.len());
             let freed = freed(view, id, &mut going, everything.is_some())?;
             let cluster = view.cluster()?;
-            let keeping = cluster.keeping.unwrap_or_default();
-            let until = clock::wall_ms().saturating_add(delays.grace_ms.max(keeping.undo_ms));
+            let retention = cluster.retention.unwrap_or_default();
+            let until = clock::wall_ms().saturating_add(delays.grace_ms.max(retention.undo_ms));
             // The manifests of an index have a grace period of their own, before that of their blobs begins.
             let later = delays.delete_ms.saturating_add(if going.len() > selected { delays.grace_ms } else { 0 });
             let freed_at = (gc.mode() == GcMode::On).then_some(Time(until.saturating_add(later)));

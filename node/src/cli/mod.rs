@@ -126,7 +126,7 @@ fn failed(error: &anyhow::Error) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn refused(mistakes: &config::Mistakes) -> ExitCode {
+fn refused(mistakes: &config::ConfigErrors) -> ExitCode {
     eprintln!("flotilla: {mistakes}");
     ExitCode::from(MISTAKES)
 }
@@ -156,12 +156,12 @@ fn offline(file: Option<&Path>, run: impl FnOnce(&config::Config) -> anyhow::Res
 }
 
 /// The configuration for a command that needs the metadata or the store.
-fn load_member(file: Option<&Path>) -> Result<config::Config, config::Mistakes> {
+fn load_member(file: Option<&Path>) -> Result<config::Config, config::ConfigErrors> {
     let config = config::load(file, env())?.config;
     if config.stateless.is_none() {
         return Ok(config);
     }
-    Err(config::Mistakes(vec![config::Mistake {
+    Err(config::ConfigErrors(vec![config::ConfigError {
         key: "stateless".to_owned(),
         value: None,
         problem: "a stateless node has neither metadata nor a store".to_owned(),
@@ -247,11 +247,11 @@ fn serve(runtime: &tokio::runtime::Runtime, file: Option<&Path>) -> ExitCode {
     }
     for notice in notices {
         match notice.is_warning {
-            true => warn!(target: telemetry::DOORS, key = notice.key, "{notice}"),
+            true => warn!(target: telemetry::PERMISSIONS_TARGET, key = notice.key, "{notice}"),
             false => info!(target: TARGET, key = notice.key, "{notice}"),
         }
     }
-    info!(target: telemetry::DOORS, "{}", config.access_line());
+    info!(target: telemetry::PERMISSIONS_TARGET, "{}", config.access_line());
     let result = runtime.block_on(run(config, file));
     if let Err(error) = &result {
         tracing::error!(target: TARGET, "the node failed: {}", commands::explain(error));

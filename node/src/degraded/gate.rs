@@ -116,8 +116,8 @@ impl MetadataStore for Gate {
         self.outage.raft.fresh_age()
     }
 
-    fn note_client(&self) {
-        self.outage.raft.note_client();
+    fn record_client(&self) {
+        self.outage.raft.record_client();
     }
 
     fn has_active_clients(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Decisions of operators about the owner of the blob store.
 
 use super::{
-    Ownership,
+    Fencing,
     call::{ANSWER_WAIT_LONG, Caller, Line},
     origin::IF_STORES_CONFLICT,
     rules::{Standing, may_replace},
@@ -75,7 +75,7 @@ pub(crate) async fn while_answering<T>(blobs: &dyn BlobStore, marker: &Marker, w
     }
 }
 
-impl Ownership {
+impl Fencing {
     /// `flotillactl store take`: makes the cluster of `raft` the owner of the store. Returns the text for the operator.
     ///
     /// # Errors
@@ -145,7 +145,7 @@ impl Ownership {
             marker.iter().map(Place::from).chain(successor).filter(|it| *it != ours).collect();
         self.ensure_stopped(owners.clone()).await?;
         for other in lineage.after(&ours).iter().chain(&owners).collect::<BTreeSet<_>>() {
-            lineage::note_replaced(blobs, &ours, other).await?;
+            lineage::record_replaced(blobs, &ours, other).await?;
         }
         ensure!(
             Marker::read_intact(blobs).await? == marker,
@@ -187,7 +187,7 @@ impl Ownership {
             );
             ensure!(!is_live_successor, Refused(may_still_run));
 
-            lineage::note_replaced(blobs, &place_of(store), &Place::from(&other)).await?;
+            lineage::record_replaced(blobs, &place_of(store), &Place::from(&other)).await?;
         }
 
         let marker = Marker::read(blobs).await?.filter(|marker| marker.is_of(store));

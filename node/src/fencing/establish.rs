@@ -2,7 +2,7 @@
 //! directories that are not shared, wrong buckets, lost metadata, and existing data of registry:2.
 
 use super::{
-    Ownership,
+    Fencing,
     call::{ANSWER_WAIT, Caller, Line},
     decisions::ensure_silent,
     standing::{self, displaced, no_marker, wrong_owner},
@@ -98,7 +98,7 @@ pub(crate) fn distribution(place: &str) -> anyhow::Error {
     )
 }
 
-impl Ownership {
+impl Fencing {
     /// Returns when metadata and store agree; fails if they do not belong together. Waits while the store is unavailable, and tells
     /// `say` why. `new_store` is `cluster.newstore`, and `adopts` is `adopt.enabled`.
     pub(crate) async fn establish(
@@ -193,7 +193,7 @@ impl Ownership {
                     );
                     let write = async {
                         if let Some(old) = found.as_ref().filter(|_| new_store) {
-                            lineage::note_replaced(blobs, &(&marker).into(), &old.into()).await?;
+                            lineage::record_replaced(blobs, &(&marker).into(), &old.into()).await?;
                         }
                         marker.of_kind(self.0.kind).write(blobs).await
                     };

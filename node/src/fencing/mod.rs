@@ -30,7 +30,7 @@ use tokio::{runtime::Handle, sync::Notify};
 
 /// The relation of a node to its blob store. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Ownership(Arc<Inner>);
+pub(crate) struct Fencing(Arc<Inner>);
 
 struct Inner {
     monitors: Monitors,
@@ -63,7 +63,7 @@ struct Seen {
     watched: watch::Watched,
 }
 
-impl Ownership {
+impl Fencing {
     /// Uses the runtime of the caller. `aside` is the cause for which this start has set the metadata aside.
     pub(crate) fn new(config: &Config, monitors: Monitors, aside: Option<Aside>) -> Self {
         let stores = monitors.stores().clone();
@@ -91,7 +91,7 @@ impl Ownership {
     }
 }
 
-impl fmt::Debug for Ownership {
+impl fmt::Debug for Fencing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Ownership({})", self.blobs().describe())
     }

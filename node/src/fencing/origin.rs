@@ -1,7 +1,7 @@
 //! Restores the metadata when a node starts without any: in a container without a volume, or after all disks were lost.
 
 use super::{
-    Ownership,
+    Fencing,
     call::{ANSWER_WAIT, Caller, Line},
     decisions::while_answering,
     rules::{Empty, Heard, Refusal, may_restore},
@@ -47,7 +47,7 @@ pub(crate) const SILENCE: Duration = Duration::from_secs(20);
 pub(super) const IF_STORES_CONFLICT: [Remedy; 3] = [Remedy::Decide, Remedy::RestoreSecondStore, Remedy::TakeStore];
 
 #[async_trait]
-impl offline::Origin for Ownership {
+impl offline::Origin for Fencing {
     async fn restore(
         &self,
         dir: &Path,
@@ -55,8 +55,8 @@ impl offline::Origin for Ownership {
         group: BTreeSet<String>,
     ) -> Result<Option<Restored>, raft::Error> {
         let answered = self.0.was_displaced.then(Instant::now);
-        let (ownership, dir) = (self.clone(), dir.to_owned());
-        let work = self.0.runtime.spawn(Claim { ownership, dir, me, group, answered, members: None }.run());
+        let (fencing, dir) = (self.clone(), dir.to_owned());
+        let work = self.0.runtime.spawn(Claim { fencing, dir, me, group, answered, members: None }.run());
         // A node that stops must not take the store over later.
         let ended = AbortOnDropHandle::new(work).await.map_err(|error| raft::Error::Raft(error.to_string()))?;
         self.seen().obstacle = None;
@@ -74,7 +74,7 @@ impl offline::Origin for Ownership {
 
 /// The attempts of a node without metadata to take the store.
 struct Claim {
-    ownership: Ownership,
+    fencing: Fencing,
     dir: PathBuf,
     me: NodeInfo,
     /// Addresses of the empty nodes that form the cluster.
@@ -114,20 +114,20 @@ impl Claim {
                     self.answered = self.answered.map(|_| Instant::now());
                     let pause = backoff.next_pause();
                     let text = format!("cannot restore the metadata from the blob store, will retry: {error:#}");
-                    let in_place = self.ownership.0.stores.pair().map(|_| Remedy::RestoreInPlace);
+                    let in_place = self.fencing.0.stores.pair().map(|_| Remedy::RestoreInPlace);
                     (Finding::new(text, Vec::from_iter([Remedy::FixFirstStore].into_iter().chain(in_place))), pause)
                 }
             };
-            if self.ownership.seen().obstacle.replace(obstacle.clone()).is_none_or(|before| before != obstacle) {
+            if self.fencing.seen().obstacle.replace(obstacle.clone()).is_none_or(|before| before != obstacle) {
                 warn!("{}", obstacle.text);
             }
-            _ = timeout(pause, self.ownership.0.decided.notified()).await;
+            _ = timeout(pause, self.fencing.0.decided.notified()).await;
         }
     }
 
     /// Restores the last moment of the cluster that owns the blob store, if the rules allow it.
     async fn attempt(&mut self) -> anyhow::Result<Outcome> {
-        let blobs = self.ownership.0.blobs.clone();
+        let blobs = self.fencing.0.blobs.clone();
         let Some(owner) = Marker::read(&*blobs).await? else { return self.without_marker().await };
         if owner.role.is_copy() {
             // Its cluster answers no calls there.
@@ -150,7 +150,7 @@ impl Claim {
         self.answered = if heard == Heard::Now { Some(Instant::now()) } else { self.answered };
         let (is_outdated, place) = (successor.is_some(), successor.unwrap_or(marked));
         self.members.take_if(|(of, _)| *of != place || heard == Heard::Now);
-        self.ownership.seen().is_chosen &= heard != Heard::Now;
+        self.fencing.seen().is_chosen &= heard != Heard::Now;
         let (source, conflict) = self.find_source(&place).await?;
         let refused = |claim: &Self| {
             let refusal = may_restore(claim.facts(&owner, heard, is_outdated)).err()?;
@@ -162,7 +162,7 @@ impl Claim {
         if let Some(refused) = refused(self) {
             return Ok(refused);
         }
-        if let Some(conflict) = conflict.as_ref().filter(|_| !self.ownership.seen().has_given_up_second_store) {
+        if let Some(conflict) = conflict.as_ref().filter(|_| !self.fencing.seen().has_given_up_second_store) {
             let text = format!(
                 "this node has no metadata, and {conflict}. If those changes are not needed, for example because a staging \
                  cluster made them, run `flotillactl store take` on the node at {}. To continue with them, stop this node and \
@@ -171,7 +171,7 @@ impl Claim {
             );
             return Ok(Outcome::Refused(Finding::new(text, IF_STORES_CONFLICT)));
         }
-        let (source, loaded) = history::load_from_either(source, &self.ownership.0.stores, &self.dir).await?;
+        let (source, loaded) = history::load_from_either(source, &self.fencing.0.stores, &self.dir).await?;
         let (voters, count) = loaded.state.members()?;
         self.members = Some((place.clone(), Members { voters, count }));
         if let Some(refused) = refused(self) {
@@ -184,7 +184,7 @@ impl Claim {
 
     /// The newest history of the cluster at `place` in either store, and a description of their conflict if there is one.
     async fn find_source(&self, place: &Place) -> anyhow::Result<(Option<Source>, Option<String>)> {
-        let blobs = &self.ownership.0.blobs;
+        let blobs = &self.fencing.0.blobs;
         let source = Source::find(blobs, place.clone(), Moment::Newest).await?;
         let first = match &source {
             // Only the command keeps the revocations that came after the chosen moment.
@@ -197,7 +197,7 @@ impl Claim {
             None => Archive::open(blobs, place.clone()).await?,
         };
 
-        Ok(match history::newest(&first, &self.ownership.0.stores).await? {
+        Ok(match history::newest(&first, &self.fencing.0.stores).await? {
             Newest::Second { archive, has_changes: true } => (Some(Source::in_both_stores(first, archive)), None),
             Newest::First | Newest::Second { has_changes: false, .. } => (source, None),
             Newest::Conflict(conflict) => (source, Some(conflict)),
@@ -205,9 +205,9 @@ impl Claim {
     }
 
     async fn without_marker(&self) -> anyhow::Result<Outcome> {
-        let blobs = self.ownership.blobs();
+        let blobs = self.fencing.blobs();
         // An empty registry would have no policy.
-        if let Some(pair) = self.ownership.0.stores.pair()
+        if let Some(pair) = self.fencing.0.stores.pair()
             && let Some(other) = Marker::read(&*pair.secondary).await.context("backup.store")?
         {
             let (advice, remedy) = match other.role.is_copy() {
@@ -254,13 +254,13 @@ impl Claim {
     fn facts(&self, owner: &Marker, heard: Heard, is_outdated: bool) -> Empty {
         let members = self.members.as_ref().map(|(_, members)| members);
         // A marker without a kind is that of a node without a volume if this node is one, and takes the same place.
-        let is_like_me = self.ownership.0.kind == Kind::Ephemeral
+        let is_like_me = self.fencing.0.kind == Kind::Ephemeral
             && members.is_none_or(|members| members.voters.contains(&self.me.address));
         let is_ephemeral = owner.kind.map_or(is_like_me, |kind| kind == Kind::Ephemeral)
             && members.is_none_or(|members| members.count == 1);
         Empty {
-            is_read_only: self.ownership.0.is_read_only,
-            is_chosen: self.ownership.seen().is_chosen,
+            is_read_only: self.fencing.0.is_read_only,
+            is_chosen: self.fencing.seen().is_chosen,
             heard,
             is_outdated,
             owner: if is_ephemeral { Kind::Ephemeral } else { Kind::Durable },
@@ -271,7 +271,7 @@ impl Claim {
 
     /// Cause of a refusal, and what to do. `place` is the archive that would be restored.
     fn advice(&self, refusal: Refusal, owner: &Marker, place: &Place) -> String {
-        let (id, store) = (&place.cluster_id, self.ownership.blobs().describe());
+        let (id, store) = (&place.cluster_id, self.fencing.blobs().describe());
         // The other nodes of the group repeat this text.
         let node =
             if self.group.len() > 1 { format!("the node at {}", self.me.address) } else { "this node".to_owned() };
@@ -316,16 +316,16 @@ impl Claim {
         loaded: Loaded,
         ends_conflict: bool,
     ) -> anyhow::Result<Restored> {
-        let blobs = self.ownership.blobs();
+        let blobs = self.fencing.blobs();
         loaded.notes.iter().for_each(|note| warn!("{note}"));
         let is_chosen = {
-            let mut seen = self.ownership.seen();
+            let mut seen = self.fencing.seen();
             seen.obstacle = Some("this node is restoring the metadata from the blob store".to_owned().into());
             seen.is_chosen
         };
         let mut previous = owner.clone();
         previous.role.unchecked.take_if(|cause| *cause == Unchecked::Conflict && ends_conflict);
-        let successor = Successor::announce(blobs, source, &loaded, Some(&previous), self.ownership.0.kind).await?;
+        let successor = Successor::announce(blobs, source, &loaded, Some(&previous), self.fencing.0.kind).await?;
         let marker = successor.marker();
         let restore = async {
             let loaded = source.advance(loaded).await?;

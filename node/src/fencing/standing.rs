@@ -1,7 +1,7 @@
 //! Checks if the cluster of a node with metadata may use the blob store, and opens its archive for `raft::replica::backup_log`.
 
 use super::{
-    Ownership,
+    Fencing,
     call::{ANSWER_WAIT, Caller, Line},
     rules::{Standing, standing},
 };
@@ -21,7 +21,7 @@ use crate::{
 use async_trait::async_trait;
 use flotilla_blobstore::{BlobStore, Key};
 use flotilla_proto::wire::metadata as wire;
-use flotilla_raft::replica::backup_log::{Objection, Testimony, Unread, Witness};
+use flotilla_raft::replica::backup_log::{BackupLog, Objection, Testimony, Unread};
 use futures_util::StreamExt as _;
 use std::sync::Arc;
 use tracing::warn;
@@ -30,7 +30,7 @@ use tracing::warn;
 pub(super) const SWITCH: &str = "To continue with the second store, run `flotillactl store switch --accept-loss`";
 
 #[async_trait]
-impl Witness for Ownership {
+impl BackupLog for Fencing {
     async fn consult(&self, store: &wire::Store) -> Result<Option<Testimony>, Objection> {
         let away = |error: anyhow::Error| Objection::Away(away(&error));
         // Our successor may run on the secondary store, while the primary still has our marker.

@@ -1,6 +1,6 @@
 //! Guards the primary store while a node with metadata runs: answers calls, and closes the fence if another cluster takes it.
 
-use super::{Ownership, call::Line, rules::steps_back, standing::displaced};
+use super::{Fencing, call::Line, rules::steps_back, standing::displaced};
 use crate::{
     backup::lineage::Lineage,
     storage::{
@@ -29,7 +29,7 @@ pub(super) struct Watched {
     caller: Option<(String, Instant)>,
 }
 
-impl Ownership {
+impl Fencing {
     /// Problem of the store or its marker, and the process that asks for the store.
     pub(crate) fn problems(&self) -> Vec<Finding> {
         let monitors = &self.0.monitors;
@@ -93,7 +93,7 @@ impl Ownership {
             let is_billed = self.blobs().is_billed();
             // Where requests cost money, the leader answers for its followers. If that fails, its problem makes them answer.
             let is_relieved = |cluster: &ClusterState| is_billed && cluster.has_sound_leader;
-            let note_failure = |failure: Option<String>| {
+            let record_failure = |failure: Option<String>| {
                 worker.report(failure.clone());
                 self.seen().watched.unanswered = failure.filter(|_| is_billed);
             };
@@ -102,7 +102,7 @@ impl Ownership {
             self.seen().watched.unanswered = None;
             worker.stand_by();
             tokio::select! {
-                () = line.answer(false, |who| self.note_caller(who), note_failure), if !was_relieved => {}
+                () = line.answer(false, |who| self.record_caller(who), record_failure), if !was_relieved => {}
                 _ = raft.wait_until(|cluster| is_relieved(cluster) != was_relieved) => {}
                 // The other store has calls of its own.
                 _ = self.0.stores.wait_until(|roles| roles.swaps != swaps) => {}
@@ -110,7 +110,7 @@ impl Ownership {
         }
     }
 
-    fn note_caller(&self, who: &str) {
+    fn record_caller(&self, who: &str) {
         let before = self.seen().watched.caller.replace((who.to_owned(), Instant::now()));
         if before.is_none_or(|(before, at)| before != who || at.elapsed() >= CALLED) {
             warn!("{}", asks(who));
@@ -171,8 +171,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_fence_closes_after_two_reads_of_a_foreign_marker_and_opens_again() {
         let blobs = Arc::new(Memory::new());
-        let ownership =
-            Ownership::new(&config_of("/nowhere".into(), None), Monitors::new(Stores::single(blobs.clone())), None);
+        let fencing =
+            Fencing::new(&config_of("/nowhere".into(), None), Monitors::new(Stores::single(blobs.clone())), None);
         let (old, ours) = (marker("old"), marker("a"));
         let earlier = vec![wire::StorePlace { cluster_id: "old".into(), incarnation: "i".into() }];
         let store = wire::Store {
@@ -185,22 +185,22 @@ mod tests {
         };
         ours.write(&*blobs).await.expect("written");
         let (sender, mut fences) = mpsc::channel(8);
-        let watching = ownership.operate_fence(move |reason| sender.try_send(reason).expect("room"));
+        let watching = fencing.operate_fence(move |reason| sender.try_send(reason).expect("room"));
         let cluster = ClusterState { store: Some(store), ..ClusterState::default() };
         let monitor = async {
             loop {
-                ownership.0.monitors.check(ownership.0.stores.primary_id(), &cluster).await;
+                fencing.0.monitors.check(fencing.0.stores.primary_id(), &cluster).await;
                 sleep(INTERVAL_URGENT).await;
             }
         };
         let scene = async {
             sleep(WATCH * 2).await;
-            assert_eq!(ownership.problems().first().map(|problem| &problem.text), None);
+            assert_eq!(fencing.problems().first().map(|problem| &problem.text), None);
             blobs.write_marker(Bytes::from_static(b"damaged")).await.expect("written");
             sleep(WATCH * 3).await;
             assert!(fences.try_recv().is_err(), "an unreadable marker closes nothing");
             assert!(
-                ownership
+                fencing
                     .problems()
                     .first()
                     .map(|problem| &problem.text)
@@ -210,7 +210,7 @@ mod tests {
             sleep(WATCH * 3).await;
             assert!(fences.try_recv().is_err(), "nor does that from before the recovery");
             assert!(
-                ownership
+                fencing
                     .problems()
                     .first()
                     .map(|problem| &problem.text)
@@ -226,7 +226,7 @@ mod tests {
             ours.write(&*blobs).await.expect("written");
             assert_eq!(fences.recv().await, Some(None));
             // The earlier cluster takes the store back.
-            lineage::note_replaced(&*blobs, &(&old).into(), &(&ours).into()).await.expect("written");
+            lineage::record_replaced(&*blobs, &(&old).into(), &(&ours).into()).await.expect("written");
             old.write(&*blobs).await.expect("written");
             assert!(fences.recv().await.flatten().is_some_and(|reason| reason.contains("belongs to cluster old")));
         };

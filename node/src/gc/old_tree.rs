@@ -61,8 +61,8 @@ impl Worker for OldTree {
         failure.or(error).map_or(Ok(()), Err)?;
         done += aborted as u64;
         if done == 0 {
-            let step = Some(wire::steer_adoption::Step::Cleaned(true));
-            self.setup.metadata.change(wire::SteerAdoption { step }).await?;
+            let step = Some(wire::update_adoption::Step::Cleaned(true));
+            self.setup.metadata.change(wire::UpdateAdoption { step }).await?;
             info!("the tree of registry:2 has only blobs that are in use now");
         }
         Ok(Report { done, more: false })

@@ -1,7 +1,7 @@
 //! The steps at which a request is admitted: once its caller is known, and once its response is.
 
 use super::{
-    Client, Front,
+    Client, HttpServer,
     body::{Body, RequestBody},
     connection::windows::SentAhead,
     error::Error,
@@ -47,7 +47,7 @@ pub(super) fn enter_by_address(head: &Parts, repository: Option<&str>) {
     }
 }
 
-impl Front {
+impl HttpServer {
     /// Assigns the current request to its caller, and waits for the caller's rate.
     pub(super) async fn enter(
         &self,

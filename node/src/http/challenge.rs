@@ -56,8 +56,9 @@ pub(super) fn respond(error: &Error, request: &RefusedRequest<'_>, wanted: &[Res
 
 /// The values of `WWW-Authenticate`, in the form with which this client prints `text` (`tests/it/trust/messages.rs`).
 fn challenges(error: &Error, request: &RefusedRequest<'_>, wanted: &[Resource], text: &str) -> Vec<String> {
-    let RefusedRequest { front, head, origin, caller, .. } = request;
-    let with_code = |code: Option<&str>| front.access().challenge(&origin.realm_host(), origin.prefix, wanted, code);
+    let RefusedRequest { http_server, head, origin, caller, .. } = request;
+    let with_code =
+        |code: Option<&str>| http_server.access().challenge(&origin.realm_host(), origin.prefix, wanted, code);
     let has_token = matches!(caller, Some(Caller::Guest(_) | Caller::Bearer(..)));
     let has_credentials = caller.is_some_and(|caller| *caller != Caller::Anonymous);
 

@@ -1,7 +1,7 @@
 //! The HTTP server: connections, the endpoints of the OCI distribution specification, probes, metrics and debug pages.
 //!
 //! No type of hyper leaves this module. It calls `registry`, never the stores below it. Only [`error`] maps errors to statuses
-//! and error codes. Start with `front` and `router`, then read `v2`.
+//! and error codes. Start with `http_server` and `router`, then read `v2`.
 
 mod access_log;
 mod admission;
@@ -13,8 +13,8 @@ pub(crate) mod connection;
 pub(crate) mod error;
 mod exchange;
 mod forwarded;
-mod front;
 mod headers;
+mod http_server;
 mod limits;
 mod metrics;
 mod multipart;
@@ -39,12 +39,12 @@ mod web;
 pub(crate) use access_log::AccessLog;
 pub(crate) use connection::header_case::HeaderCase;
 pub(crate) use connection::{client::Client, listener::Listener};
-pub(crate) use front::{Front, Setup};
+pub(crate) use http_server::{HttpServer, Setup};
 pub(crate) use limits::Limits;
 pub(crate) use metrics::Metrics;
 pub(crate) use ops::Ops;
 pub(crate) use origin::{Origin, Origins};
-pub(crate) use stateless::StatelessFront;
+pub(crate) use stateless::StatelessServer;
 pub(crate) use web::Web;
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! blob, and then reads the blob there in ranges, without credentials.
 
 use super::{
-    Front,
+    HttpServer,
     audit::Who,
     body::Body,
     error::Error,
@@ -34,7 +34,7 @@ pub(super) fn asks_for_location(fields: &HeaderMap) -> bool {
 
 /// Adds the URL of a blob to the response with its content. It has a ticket unless everybody may pull.
 pub(super) async fn add_location(
-    front: &Front,
+    http_server: &HttpServer,
     origin: &Origin<'_>,
     caller: &Caller,
     (name, digest): (&RepositoryName, Digest),
@@ -44,7 +44,7 @@ pub(super) async fn add_location(
     if response.status() != StatusCode::OK || Tickets::is_holder(caller) {
         return Ok(());
     }
-    let access = front.access();
+    let access = http_server.access();
     let mut location = origin.path(&format!("/v2/{name}/blobs/{digest}"));
     if access.policy().grant::<Pull>(&Caller::Anonymous, name).is_err() {
         let Some(tickets) = access.tickets() else { return Ok(()) };
@@ -61,13 +61,13 @@ pub(super) async fn add_location(
 
 /// The caller of a request that reads a blob with a ticket. `None` for all other requests.
 pub(super) async fn ticket_holder(
-    front: &Front,
+    http_server: &HttpServer,
     head: &Parts,
     endpoint: &Endpoint,
     who: &Who,
 ) -> Option<Result<Caller, NotVerified>> {
     let Endpoint::Blob(_, digest) = endpoint else { return None };
     let ticket = Query::of(&head.uri).get(TICKET).filter(|_| is_read(&head.method))?;
-    let holder = Box::pin(front.access().tickets()?.holder(front.access(), &ticket, *digest)).await;
+    let holder = Box::pin(http_server.access().tickets()?.holder(http_server.access(), &ticket, *digest)).await;
     Some(holder.inspect(|caller| who.is(caller)))
 }

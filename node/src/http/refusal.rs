@@ -4,7 +4,7 @@
 //! text is also in the header `Flotilla-Refusal`, and in the status line of HTTP/1.1. `challenge` has what a 401 needs beyond that.
 
 use super::{
-    Front, Origin,
+    HttpServer, Origin,
     body::Body,
     error::{self, Error},
     headers,
@@ -22,7 +22,7 @@ const HEADER: HeaderName = HeaderName::from_static("flotilla-refusal");
 
 /// A request that was refused.
 pub(super) struct RefusedRequest<'a> {
-    pub(super) front: &'a Front,
+    pub(super) http_server: &'a HttpServer,
     pub(super) head: &'a Parts,
     pub(super) origin: &'a Origin<'a>,
     /// `None` if it is not known.
@@ -74,7 +74,7 @@ impl RefusedRequest<'_> {
         // The owners of a namespace can change its rights, rules and images. All else is up to the operator.
         let concerns_namespace =
             matches!(error, Error::Denied(_) | Error::Untrusted(_) | Error::Registry(registry::Error::Forbidden(_)));
-        let policy = self.front.access().policy();
+        let policy = self.http_server.access().policy();
         let place = self.caller.zip(self.repository).filter(|_| concerns_namespace);
         let of_namespace = place.and_then(|(caller, repository)| policy.contact_of(caller, repository));
         match of_namespace.or_else(|| policy.contact()).filter(|_| is_refusal(error)) {
@@ -87,7 +87,7 @@ impl RefusedRequest<'_> {
     /// True if the account has the right, and only its token lacks the scope.
     pub(super) fn needs_wider_token(&self, denied: &Denied) -> bool {
         let Some(Caller::Bearer(_, account)) = self.caller else { return false };
-        self.front.access().policy().permitted(account, &denied.repository).contains(&denied.right)
+        self.http_server.access().policy().permitted(account, &denied.repository).contains(&denied.right)
     }
 
     fn missing_right(&self, denied: &Denied) -> String {
@@ -116,7 +116,7 @@ impl RefusedRequest<'_> {
                 "{name} may not {action}: the person who received this secret has lost their access, so rotate it"
             );
         }
-        if self.front.access().lacks_rules() {
+        if self.http_server.access().lacks_rules() {
             return format!("{name} may not {action}: an operator must first set access.rules, or apply a policy");
         }
         let mut text = format!("{name} may not {action}: check the name, or ask its owners for permission");
@@ -132,7 +132,7 @@ impl RefusedRequest<'_> {
             Some(Caller::Bearer(_, account)) => Some(&**account),
             other => other,
         };
-        let has_page = self.front.setup().web.as_ref().is_some_and(|web| web.ui.is_enabled());
+        let has_page = self.http_server.setup().web.as_ref().is_some_and(|web| web.ui.is_enabled());
         has_page && matches!(account, Some(Caller::User(_) | Caller::Person(_)))
     }
 }

@@ -1,7 +1,7 @@
 //! The target of a request.
 
 use super::forwarded;
-use super::front::Front;
+use super::http_server::HttpServer;
 use super::query::Query;
 use super::v2::endpoint::{Endpoint, PathError};
 use crate::{
@@ -77,10 +77,10 @@ impl Route {
 
 /// Finds the target of a request. If there is none, the path may have a doubled slash or one at the end, because scripts append
 /// paths to a base URL that ends with a slash.
-pub(super) fn route(head: &Parts, front: &Front) -> Route {
+pub(super) fn route(head: &Parts, http_server: &HttpServer) -> Route {
     let path = head.uri.path();
-    let found = resolve(path, head, front);
-    if let Some(key) = setting_needed_behind_proxy(&found, head, front) {
+    let found = resolve(path, head, http_server);
+    if let Some(key) = setting_needed_behind_proxy(&found, head, http_server) {
         return Route::Nothing(PathError::BehindProxy(key));
     }
     if !matches!(found, Route::Nothing(_)) {
@@ -88,20 +88,20 @@ pub(super) fn route(head: &Parts, front: &Front) -> Route {
     }
     let single = single_slashes(path);
     let candidates = [single.as_str(), single.trim_end_matches('/')];
-    let right = candidates.into_iter().find(|path| !matches!(resolve(path, head, front), Route::Nothing(_)));
-    right.map_or(found, |path| Route::Moved(front.setup().origins.inner(path).unwrap_or(path).to_owned()))
+    let right = candidates.into_iter().find(|path| !matches!(resolve(path, head, http_server), Route::Nothing(_)));
+    right.map_or(found, |path| Route::Moved(http_server.setup().origins.inner(path).unwrap_or(path).to_owned()))
 }
 
 /// The setting that an operator must turn on before this route is served, because a proxy may be the only protection of the registry, and
 /// may guard only `/v2/`.
-fn setting_needed_behind_proxy(route: &Route, head: &Parts, front: &Front) -> Option<&'static str> {
-    let web = front.setup().web.as_ref()?;
+fn setting_needed_behind_proxy(route: &Route, head: &Parts, http_server: &HttpServer) -> Option<&'static str> {
+    let web = http_server.setup().web.as_ref()?;
     let (served, key) = match route {
         Route::Ui(_) => (web.ui, "ui.enabled"),
         Route::Api(_) | Route::Search => (web.api, "api.enabled"),
         _ => return None,
     };
-    let is_unprotected = !front.access().has_users() && front.access().policy().admits(&Caller::Anonymous);
+    let is_unprotected = !http_server.access().has_users() && http_server.access().policy().admits(&Caller::Anonymous);
     (served != Served::Always && is_unprotected && forwarded::has_trace_of_proxy(head)).then_some(key)
 }
 
@@ -118,23 +118,25 @@ pub(super) fn single_slashes(path: &str) -> String {
 
 /// Finds the target of a path. The probes and `/` are also served without the configured prefix, because load balancers look for
 /// them there.
-fn resolve(outer: &str, head: &Parts, front: &Front) -> Route {
+fn resolve(outer: &str, head: &Parts, http_server: &HttpServer) -> Route {
     if let Some(target) = BlocksTarget::parse(outer) {
         return Route::Blocks(target);
     }
-    let inner = front.setup().origins.inner(outer);
-    if let Some(route) = front.setup().web.as_ref().zip(inner).and_then(|(web, path)| web.route(path)) {
+    let inner = http_server.setup().origins.inner(outer);
+    if let Some(route) = http_server.setup().web.as_ref().zip(inner).and_then(|(web, path)| web.route(path)) {
         return route;
     }
     match inner.unwrap_or(outer) {
         "/" => Route::Root,
         "/livez" => Route::Probe("/livez"),
         "/readyz" => Route::Probe("/readyz"),
-        path if TOKEN_PATHS.contains(&path) && inner.is_some() && front.access().issuer().is_some() => Route::Token,
+        path if TOKEN_PATHS.contains(&path) && inner.is_some() && http_server.access().issuer().is_some() => {
+            Route::Token
+        }
         crate::replication::sites::PATH if inner.is_some() => Route::Site,
         super::search::PATH if inner.is_some() => Route::Search,
         path if inner.is_some() => match Endpoint::parse(path) {
-            Ok(endpoint) => owned(endpoint, head, front),
+            Ok(endpoint) => owned(endpoint, head, http_server),
             // For a read, an invalid tag is a manifest that does not exist.
             Err(PathError::Reference(ReferenceError::Tag(_))) if is_read(&head.method) => {
                 Route::Nothing(PathError::NoSuchTag)
@@ -147,11 +149,11 @@ fn resolve(outer: &str, head: &Parts, front: &Front) -> Route {
 
 /// Finds the owner of the repository. An image of an upstream has several names; from here on, only the one of its repository is
 /// used.
-fn owned(mut endpoint: Endpoint, head: &Parts, front: &Front) -> Route {
-    let Some((proxy, name)) = front.proxy().zip(endpoint.repository_mut()) else {
+fn owned(mut endpoint: Endpoint, head: &Parts, http_server: &HttpServer) -> Route {
+    let Some((proxy, name)) = http_server.proxy().zip(endpoint.repository_mut()) else {
         return Route::Endpoint(endpoint, None);
     };
-    let ns = Query::of(&head.uri).get("ns").filter(|ns| !front.setup().origins.is_host(ns));
+    let ns = Query::of(&head.uri).get("ns").filter(|ns| !http_server.setup().origins.is_host(ns));
     match proxy.names().find(name, ns.as_deref()) {
         Place::Here => Route::Endpoint(endpoint, None),
         Place::Unknown => {

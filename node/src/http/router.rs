@@ -8,8 +8,9 @@ use super::{
     connection::client::{Client, Connection},
     error::{self, Error},
     exchange::{Exchange, in_own_task},
-    front::{Front, Setup},
-    headers, ollama, ops,
+    headers,
+    http_server::{HttpServer, Setup},
+    ollama, ops,
     origin::Origin,
     query::Query,
     record::Record,
@@ -34,8 +35,8 @@ use http_body::Body as _;
 use hyper::body::Incoming;
 use tracing::debug;
 
-impl Front {
-    /// Like [`Front::handle`], but runs writes in a tracked task: a client that disconnects right after the last byte of its body
+impl HttpServer {
+    /// Like [`HttpServer::handle`], but runs writes in a tracked task: a client that disconnects right after the last byte of its body
     /// must not cancel the write.
     pub(crate) async fn handle_detached(self, request: Request<Incoming>, lifecycle: Lifecycle) -> Response<Body> {
         if is_read(request.method()) {
@@ -116,7 +117,7 @@ impl Front {
         let result = pass.scope(self.dispatch(head, route, body, origin, who)).await;
         admission::leave(pass, head, result).await.unwrap_or_else(|error| {
             let mut response =
-                RefusedRequest { front: self, head, origin, caller: None, repository: None }.respond(&error);
+                RefusedRequest { http_server: self, head, origin, caller: None, repository: None }.respond(&error);
             if response.status() == StatusCode::UNAUTHORIZED
                 && let Some(challenge) = self.access().password_challenge()
             {
@@ -136,7 +137,7 @@ impl Front {
     ) -> Result<Response<Body>, Error> {
         // The checks of load balancers name no repository.
         if route.repository().is_some() {
-            self.registry().metadata().note_client();
+            self.registry().metadata().record_client();
         }
 
         let call = || web::Call::new(self, head, body, origin, who);
@@ -198,7 +199,7 @@ impl Front {
             Err(error) => Err((*error).into()),
         };
         let repository = endpoint.repository();
-        let request = RefusedRequest { front: self, head, origin, caller: caller.as_ref().ok(), repository };
+        let request = RefusedRequest { http_server: self, head, origin, caller: caller.as_ref().ok(), repository };
         match result {
             Err(error) if error::is_about_caller(&error) => {
                 debug!("access denied: {}", error::with_causes(&error));

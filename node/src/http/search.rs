@@ -1,7 +1,7 @@
 //! `GET /v1/search`, for `docker search` and `podman search`. It finds what the web page finds by name.
 
 use super::{
-    Front, Origin,
+    HttpServer, Origin,
     audit::Who,
     body::Body,
     challenge,
@@ -26,7 +26,7 @@ const RESULTS: usize = 25;
 const RESULTS_MAX: usize = 100;
 
 pub(super) async fn answer(
-    front: &Front,
+    http_server: &HttpServer,
     head: &Parts,
     origin: &Origin<'_>,
     who: &Who,
@@ -34,27 +34,28 @@ pub(super) async fn answer(
     if !is_read(&head.method) {
         return Err(Error::Method { allow: "GET, HEAD" });
     }
-    let caller = front.caller(head, who).await;
+    let caller = http_server.caller(head, who).await;
     let result = match &caller {
-        Ok(caller) => search(front, head, caller).await,
+        Ok(caller) => search(http_server, head, caller).await,
         Err(error) => Err((*error).into()),
     };
     match result {
         Err(error) if error::is_about_caller(&error) => {
-            let request = RefusedRequest { front, head, origin, caller: caller.as_ref().ok(), repository: None };
+            let request = RefusedRequest { http_server, head, origin, caller: caller.as_ref().ok(), repository: None };
             Ok(challenge::respond(&error, &request, &[Resource::catalog()]))
         }
         result => result,
     }
 }
 
-async fn search(front: &Front, head: &Parts, caller: &Caller) -> Result<Response<Body>, Error> {
-    let web = front.setup().web.as_ref().ok_or(PathError::NotFound)?;
+async fn search(http_server: &HttpServer, head: &Parts, caller: &Caller) -> Result<Response<Body>, Error> {
+    let web = http_server.setup().web.as_ref().ok_or(PathError::NotFound)?;
     // podman sends no credentials here. Only after a refusal does it search the catalog with them.
-    let may_have_login = front.access().checks_credentials() && !head.headers.contains_key("x-docker-token");
-    let listing = front.access().policy().listing(caller).filter(|_| *caller != Caller::Anonymous || !may_have_login);
+    let may_have_login = http_server.access().checks_credentials() && !head.headers.contains_key("x-docker-token");
+    let listing =
+        http_server.access().policy().listing(caller).filter(|_| *caller != Caller::Anonymous || !may_have_login);
     let listing = listing.ok_or(Error::Unauthenticated)?;
-    front.enter(head, caller, None).await?;
+    http_server.enter(head, caller, None).await?;
 
     let query = Query::of(&head.uri);
     let text: String = query.get("q").unwrap_or_default().trim().chars().take(RepositoryName::MAX).collect();

@@ -1,7 +1,7 @@
 //! The endpoint for other Flotilla clusters. `GET` tells that it exists, and `POST` takes a request of `site.proto`.
 
 use super::{
-    Front, Origin,
+    HttpServer, Origin,
     audit::{self, Act, Who},
     body::{Body, RequestBody},
     error::{self, Error},
@@ -62,14 +62,14 @@ fn count_fields(mut bytes: &[u8], depth: usize) -> usize {
 }
 
 pub(super) async fn answer(
-    front: &Front,
+    http_server: &HttpServer,
     head: &Parts,
     body: &RequestBody,
     origin: &Origin<'_>,
     who: &Who,
 ) -> Result<Response<Body>, Error> {
     // Behind a proxy that drops our headers, tags would lose their times.
-    if front.access().has_external_tokens() || !head.headers.contains_key(PUSHED) {
+    if http_server.access().has_external_tokens() || !head.headers.contains_key(PUSHED) {
         return Err(PathError::NotFound.into());
     }
     let mut response = Response::new(Body::Empty);
@@ -81,13 +81,13 @@ pub(super) async fn answer(
     }
     let audit = async |act: Act<'_>| {
         let id = head.extensions.get::<RequestId>().map_or("", |id| &id.0);
-        if let Some(audit) = &front.setup().audit
+        if let Some(audit) = &http_server.setup().audit
             && let Some(line) = audit::web_line(head, who, id, &act)
         {
             audit.write(line).await;
         }
     };
-    let caller = match admit(front, head, who).await {
+    let caller = match admit(http_server, head, who).await {
         Err(error) if error::is_about_caller(&error) => {
             audit(Act {
                 event: "denied",
@@ -101,7 +101,7 @@ pub(super) async fn answer(
         }
         caller => caller?,
     };
-    let policy = front.access().policy();
+    let policy = http_server.access().policy();
     let bytes = body
         .collect(MESSAGE_BYTES_MAX)
         .await
@@ -121,7 +121,7 @@ pub(super) async fn answer(
         _ => None,
     };
     let visitor = Visitor::Account { request: Box::new(request_info::describe(head, &caller, origin)), policy, caller };
-    let answer = front.sites().answer(visitor, request).await.map_err(Error::from);
+    let answer = http_server.sites().answer(visitor, request).await.map_err(Error::from);
     if let Some((event, repository, reference)) = change {
         let status = answer.as_ref().map_or_else(|error| error::classify(error).0, |_| StatusCode::OK);
         audit(Act { event, status, repository: repository.as_ref(), reference: reference.as_ref(), auth: None }).await;
@@ -132,11 +132,11 @@ pub(super) async fn answer(
 
 /// A token is for single repositories, so the caller sends its password. It needs no challenge for that, so a caller without one
 /// has the rights that the policy gives to everybody.
-async fn admit(front: &Front, head: &Parts, who: &Who) -> Result<Caller, Error> {
-    let caller = front.caller(head, who).await?;
-    if !front.access().policy().admits(&caller) || caller.claims().is_some() {
+async fn admit(http_server: &HttpServer, head: &Parts, who: &Who) -> Result<Caller, Error> {
+    let caller = http_server.caller(head, who).await?;
+    if !http_server.access().policy().admits(&caller) || caller.claims().is_some() {
         return Err(Error::Unauthenticated);
     }
-    front.enter(head, &caller, None).await?;
+    http_server.enter(head, &caller, None).await?;
     Ok(caller)
 }

@@ -51,7 +51,7 @@ const HOP_BY_HOP: [HeaderName; 8] = [
 ];
 
 /// The components and settings of the server.
-pub(crate) struct StatelessFront {
+pub(crate) struct StatelessServer {
     pub(crate) node: Arc<StatelessNode>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) readiness: watch::Receiver<Readiness>,
@@ -65,7 +65,7 @@ pub(crate) struct StatelessFront {
     pub(crate) lifecycle: Lifecycle,
 }
 
-impl StatelessFront {
+impl StatelessServer {
     /// Answers one request. As at a member, a client that disconnects right after the last byte of a write does not cancel it.
     pub(crate) async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         if is_read(request.method()) {

@@ -10,7 +10,6 @@ mod cached;
 mod hardening;
 #[path = "../../../tests/src/identity.rs"]
 mod identity;
-mod keeping;
 mod manifests;
 #[path = "../../../tests/src/openapi.rs"]
 mod openapi;
@@ -22,6 +21,7 @@ mod pulls;
 mod ranges;
 mod referrers;
 mod removals;
+mod retention;
 mod sharing;
 mod spec_discovery;
 mod spec_errors;
@@ -37,7 +37,7 @@ mod trust;
 mod uploads;
 mod web;
 
-use super::{AccessLog, Front, Limits, Listener as Listening, Metrics, Setup, body::Body, connection::server};
+use super::{AccessLog, HttpServer, Limits, Listener as Listening, Metrics, Setup, body::Body, connection::server};
 use crate::{
     auth::Access,
     registry::{Registry, Settings},
@@ -157,10 +157,11 @@ impl Cluster {
             let web = Some(web::parts(&registry, &metadata));
             let setup = Setup { web, ..Setup::new(registry, ready.clone(), metrics.clone()) };
             let audit = audits.get(node).cloned();
-            let front = front_of(Setup { access: access.clone(), access_log: AccessLog::Structured, audit, ..setup });
+            let http_server =
+                http_server_of(Setup { access: access.clone(), access_log: AccessLog::Structured, audit, ..setup });
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             addresses.push(listener.local_addr().unwrap());
-            let handler = move |request| front.clone().handle(request);
+            let handler = move |request| http_server.clone().handle(request);
             lifecycle.spawn(server::serve(
                 listener,
                 lifecycle.clone(),
@@ -336,7 +337,7 @@ fn a_body_knows_its_size() {
 }
 
 /// A server outside a cluster, without requests of operators.
-fn front_of(setup: Setup) -> Front {
+fn http_server_of(setup: Setup) -> HttpServer {
     let admission = flotilla_base::limits::Admission::new(None, 2 << 30, setup.limits.requests);
-    Front::new(setup, None, admission, None)
+    HttpServer::new(setup, None, admission, None)
 }

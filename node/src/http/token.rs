@@ -8,8 +8,8 @@ use super::{
     audit::Who,
     body::{Body, RequestBody},
     error::Error,
-    front::{Front, authorization},
     headers,
+    http_server::{HttpServer, authorization},
     query::Query,
 };
 use crate::auth::{
@@ -41,7 +41,7 @@ struct Answer<'a> {
 /// Issues a token for the requested scopes that the caller is allowed to use. If there are none, the token is empty, as with
 /// other token services; the registry then reports which permission is missing.
 pub(crate) async fn answer(
-    front: &Front,
+    http_server: &HttpServer,
     issuer: &own::Issuer,
     head: &Parts,
     body: &RequestBody,
@@ -57,29 +57,32 @@ pub(crate) async fn answer(
             let stays = head.method == Method::GET && query.get("offline_token").is_some_and(|value| value == "true");
             let asked = scopes(&query)?;
             let caller = match authorization(head) {
-                Some(credentials) if !stays && is_public_pull(front, &asked) => {
-                    caller_or_anonymous(front, head, credentials, who).await?
+                Some(credentials) if !stays && is_public_pull(http_server, &asked) => {
+                    caller_or_anonymous(http_server, head, credentials, who).await?
                 }
-                _ => front.caller_as_of(head, who, if stays { Freshness::Now } else { Freshness::Recent }).await?,
+                _ => {
+                    http_server.caller_as_of(head, who, if stays { Freshness::Now } else { Freshness::Recent }).await?
+                }
             };
-            let (caller, refresh_token) = if stays { begin_login(front, caller, who).await? } else { (caller, None) };
+            let (caller, refresh_token) =
+                if stays { begin_login(http_server, caller, who).await? } else { (caller, None) };
             (caller, asked, refresh_token)
         }
         Method::POST => {
             let form = body.collect(FORM_BYTES_MAX).await.map_err(|_| OTHER_METHOD)?;
             let form = String::from_utf8_lossy(&form);
             let form = Query::of_form(&form);
-            (resume_login(front, form, who).await?, scopes(&form)?, None)
+            (resume_login(http_server, form, who).await?, scopes(&form)?, None)
         }
         _ => return Err(OTHER_METHOD),
     };
-    front.rename(&mut asked);
-    let policy = front.access().policy();
+    http_server.rename(&mut asked);
+    let policy = http_server.access().policy();
     let access = granted(&asked, &policy, &caller);
-    let proof = front.access().proof(&caller, &policy, &access);
+    let proof = http_server.access().proof(&caller, &policy, &access);
     if let Some(Proof::Password { .. }) = proof {
         // The proof may be that of a password which was set after the check. A repeated check is answered from memory.
-        front.access().caller(authorization(head), front.client(head)).await?;
+        http_server.access().caller(authorization(head), http_server.client(head)).await?;
     }
     let issued = match issuer.issue_for(caller.name(), proof, access).await {
         Ok(issued) => issued,
@@ -92,9 +95,9 @@ pub(crate) async fn answer(
 }
 
 /// True if there are scopes, and all are pulls that need no login. `docker login` asks for none.
-fn is_public_pull(front: &Front, asked: &[Resource]) -> bool {
-    let policy = front.access().policy();
-    let is_public = |name| policy.grant::<Pull>(&Caller::Anonymous, &front.stored_name(name)).is_ok();
+fn is_public_pull(http_server: &HttpServer, asked: &[Resource]) -> bool {
+    let policy = http_server.access().policy();
+    let is_public = |name| policy.grant::<Pull>(&Caller::Anonymous, &http_server.stored_name(name)).is_ok();
     let is_for_everybody = |resource: &Resource| {
         resource.kind == "repository" && resource.actions == ["pull"] && resource.name.parse().is_ok_and(is_public)
     };
@@ -102,10 +105,15 @@ fn is_public_pull(front: &Front, asked: &[Resource]) -> bool {
 }
 
 /// Credentials that were valid here once are still refused, so that their user learns the reason.
-async fn caller_or_anonymous(front: &Front, head: &Parts, credentials: &str, who: &Who) -> Result<Caller, NotVerified> {
-    let access = front.access();
+async fn caller_or_anonymous(
+    http_server: &HttpServer,
+    head: &Parts,
+    credentials: &str,
+    who: &Who,
+) -> Result<Caller, NotVerified> {
+    let access = http_server.access();
     let is_docker = head.headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"docker/"));
-    match access.caller_of_public_pull(credentials, front.client(head), is_docker).await {
+    match access.caller_of_public_pull(credentials, http_server.client(head), is_docker).await {
         Ok(caller) => {
             who.is(&caller);
             Ok(caller)
@@ -119,8 +127,8 @@ async fn caller_or_anonymous(front: &Front, head: &Parts, credentials: &str, who
 
 /// Gives a workload or a person a login and its refresh token. If the cluster takes no more logins, or has no leader, a workload
 /// keeps its identity token. A person gets an error, because docker would store the password.
-async fn begin_login(front: &Front, caller: Caller, who: &Who) -> Result<(Caller, Option<String>), Error> {
-    let Some(logins) = front.access().logins() else { return Ok((caller, None)) };
+async fn begin_login(http_server: &HttpServer, caller: Caller, who: &Who) -> Result<(Caller, Option<String>), Error> {
+    let Some(logins) = http_server.access().logins() else { return Ok((caller, None)) };
     let begun = match &caller {
         // A login buys no other one, or it would never end.
         _ if caller.login().is_some() => {
@@ -143,10 +151,10 @@ async fn begin_login(front: &Front, caller: Caller, who: &Who) -> Result<(Caller
 }
 
 /// The caller of a refresh token.
-async fn resume_login(front: &Front, form: Query<'_>, who: &Who) -> Result<Caller, Error> {
+async fn resume_login(http_server: &HttpServer, form: Query<'_>, who: &Who) -> Result<Caller, Error> {
     let is_refresh = form.get("grant_type").is_some_and(|kind| kind == "refresh_token");
-    let logins = front.access().logins().filter(|_| is_refresh).ok_or(OTHER_METHOD)?;
-    front.access().ensure_caught_up().await?;
+    let logins = http_server.access().logins().filter(|_| is_refresh).ok_or(OTHER_METHOD)?;
+    http_server.access().ensure_caught_up().await?;
     let verified = logins.verify(&form.get("refresh_token").unwrap_or_default()).await;
     let caller = verified.inspect_err(|_| who.claims_to_be(None))?;
     who.has_login(caller.login());

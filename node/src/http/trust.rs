@@ -1,6 +1,6 @@
 //! The trust rules for every request that gets the body of a manifest.
 
-use super::{Front, Origin, error::Error, headers};
+use super::{HttpServer, Origin, error::Error, headers};
 use crate::{
     auth::{Caller, Grant, Pull},
     registry::Objection,
@@ -8,7 +8,7 @@ use crate::{
 use flotilla_proto::{oci::Digest, trust::Outcome};
 use http::HeaderValue;
 
-impl Front {
+impl HttpServer {
     /// Fails if a rule keeps the manifest from the caller. Returns the header `Warning` if one would.
     pub(super) async fn admit(
         &self,

@@ -122,7 +122,7 @@ impl Upstream {
         let request = self.client.head_manifest(&image.remote, reference);
         let head = self.request(image, Kind::Other, &reference.to_string(), lenient(request)).await?;
         if let Some(Manifest { digest, media_type, size, headers, .. }) = head.clone().ok().flatten() {
-            self.note_quota(&headers);
+            self.record_quota(&headers);
             let digest = if let Reference::Digest(digest) = reference { Some(*digest) } else { digest };
             if let Some(digest) = digest {
                 return Ok(Head { digest, media_type, size });
@@ -142,7 +142,7 @@ impl Upstream {
     pub(super) async fn manifest(&self, image: &Image, reference: &Reference) -> Result<Manifest, Error> {
         let request = self.client.get_manifest(&image.remote, reference);
         let manifest = self.request(image, Kind::Pull, &reference.to_string(), request).await?;
-        self.note_quota(&manifest.headers);
+        self.record_quota(&manifest.headers);
         // No digest shows that the response for a tag is a page about maintenance, or for a login.
         let is_manifest = |document: Value| document.get("schemaVersion").or(document.get("mediaType")).is_some();
         if matches!(reference, Reference::Tag(_)) && !serde_json::from_slice(&manifest.body).is_ok_and(is_manifest) {
@@ -349,7 +349,7 @@ impl Upstream {
     }
 
     /// Records the number of permitted requests, in the form `76;w=21600`.
-    fn note_quota(&self, headers: &HeaderMap) -> Option<u64> {
+    fn record_quota(&self, headers: &HeaderMap) -> Option<u64> {
         let text = headers.get("ratelimit-remaining")?.to_str().ok()?;
         let remaining = text.split(';').next()?.trim().parse().ok();
         self.state.lock().remaining = remaining;

@@ -136,8 +136,10 @@ impl Registry {
         client: Option<IpAddr>,
     ) -> Result<Option<String>, Error> {
         let settings = &self.0.settings;
-        let sends_own_copy =
-            || settings.redirect_networks.is_some() && self.0.hot().is_some_and(|hot| hot.has(segment));
+        let sends_own_copy = || {
+            settings.redirect_networks.is_some()
+                && self.0.blob_cache().is_some_and(|blob_cache| blob_cache.has(segment))
+        };
         let redirects = settings.may_redirect(client) && segment.length > settings.redirect_above && !sends_own_copy();
         Ok(if redirects { self.0.blobs.presign(&key(segment)?, settings.url_life).await? } else { None })
     }
@@ -167,7 +169,7 @@ impl Registry {
             has_used_copy: false,
         };
         if reader.at < reader.end {
-            reader.open().await.inspect_err(|error| reader.note_failure(error))?;
+            reader.open().await.inspect_err(|error| reader.record_failure(error))?;
         }
         Ok(stream::unfold(Some(reader), |reader| async move {
             let mut reader = reader?;
@@ -175,7 +177,7 @@ impl Registry {
                 Ok(Some(bytes)) => Some((Ok(bytes), Some(reader))),
                 Ok(None) => None,
                 Err(error) => {
-                    reader.note_failure(&error);
+                    reader.record_failure(&error);
                     Some((Err(error), None))
                 }
             }
@@ -282,10 +284,11 @@ impl Open {
 impl BlobReader {
     /// Waits until the next byte can be read, through the cache if possible.
     async fn open(&mut self) -> Result<(), blobstore::Error> {
-        if let Some(hot) = self.registry.hot().cloned() {
+        if let Some(blob_cache) = self.registry.blob_cache().cloned() {
             let mut ranges = self.later_ranges.clone();
             ranges.push_front(self.at..self.end);
-            let mut cached = blobcache::Reader::new(hot, self.registry.blobs.clone(), self.segments.clone(), ranges);
+            let mut cached =
+                blobcache::Reader::new(blob_cache, self.registry.blobs.clone(), self.segments.clone(), ranges);
             if cached.wait().await? {
                 self.cached = Some(cached);
                 return Ok(());
@@ -299,7 +302,7 @@ impl BlobReader {
     async fn open_object(&mut self) -> Result<(), blobstore::Error> {
         loop {
             let (key, segment, mut wanted) = self.place()?;
-            if self.registry.hot().is_some() {
+            if self.registry.blob_cache().is_some() {
                 wanted.end = wanted.end.min((wanted.start / BLOCK + DIRECT_BLOCKS) * BLOCK);
             }
             let (check, read) = Check::new(&segment, wanted.clone());
@@ -406,7 +409,7 @@ impl BlobReader {
         self.damaged(&format!("bytes {} to {} of object {key} do not match their checksum", block.start, block.end))
     }
 
-    fn note_failure(&self, error: &blobstore::Error) {
+    fn record_failure(&self, error: &blobstore::Error) {
         if error.is_read_fault() {
             self.recheck_object();
         }

@@ -129,7 +129,7 @@ impl Registry {
                 let is_fixed = |tag: &str| check_tag(&view, deleting, grant, tag).is_err();
                 let fixed = id.map(|id| view.list_tags(Order::Name, id, &[], 1, &is_fixed)).transpose()?;
                 fixed.iter().flatten().try_for_each(|tag| check_tag(&view, deleting, grant, &tag.name))?;
-                guard.tag_writes = view.cluster()?.keeping.map(|keeping| keeping.tag_writes);
+                guard.tag_writes = view.cluster()?.retention.map(|retention| retention.tag_writes);
             }
             (Effect::Undelete, _) | (Effect::DeleteManifest(_), None) => {}
         }

@@ -108,15 +108,15 @@ struct Inner {
 
 impl Inner {
     /// The copies on this node. A directory needs none, and after a switch the store may be of another kind than at the start.
-    fn hot(&self) -> Option<&Arc<BlobCache>> {
-        self.settings.hot.as_ref().filter(|_| !self.blobs.links())
+    fn blob_cache(&self) -> Option<&Arc<BlobCache>> {
+        self.settings.blob_cache.as_ref().filter(|_| !self.blobs.links())
     }
 }
 
 impl Registry {
     /// The blob cache of this node, even if its store needs none at the moment.
     pub(crate) fn blob_cache(&self) -> Option<&Arc<BlobCache>> {
-        self.0.settings.hot.as_ref()
+        self.0.settings.blob_cache.as_ref()
     }
 
     /// A registry over one metadata store and one blob store. Commits run as tasks of `lifecycle`.

@@ -151,7 +151,7 @@ fn outdated(
     let view = registry.metadata().view()?;
     let cluster = view.cluster()?;
     let platform_step = platform_step_ms(&cluster).unwrap_or(u64::MAX);
-    let wire::Cluster { mono, keeping, .. } = cluster;
+    let wire::Cluster { mono, retention, .. } = cluster;
     let cached_age = match cached_ttl {
         Some(ttl) => u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
         None => mono.saturating_sub(view.longest_unused()?.unwrap_or(mono)),
@@ -166,7 +166,7 @@ fn outdated(
             true
         }
         _ if manifest.tags == 0 && mono.saturating_sub(manifest.pulled_mono) >= platform_step => true,
-        _ => keeping.is_some() && (manifest.pulled_wall == 0 || mono >= manifest.pulled_mono + step),
+        _ => retention.is_some() && (manifest.pulled_wall == 0 || mono >= manifest.pulled_mono + step),
     };
     let mut outdated = BTreeSet::new();
     for (name, digest) in noted {

@@ -62,7 +62,10 @@ impl Registry {
             if received.object.is_none() {
                 let key = self.mint(session)?;
                 let writer = self.0.blobs.writer(key.clone()).await.map_err(Error::NotStored)?;
-                copier = self.0.hot().map(|hot| Copier::new(hot.clone(), &key, self.0.settings.cached_push_bytes()));
+                copier = self
+                    .0
+                    .blob_cache()
+                    .map(|blob_cache| Copier::new(blob_cache.clone(), &key, self.0.settings.cached_push_bytes()));
                 received.object = Some((key, writer));
             }
             if let Some(copier) = &mut copier {

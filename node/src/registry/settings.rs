@@ -16,7 +16,7 @@ pub(crate) struct Settings {
     /// Names that clients may not change, because they belong to other registries.
     pub upstreams: Option<Arc<dyn Upstreams>>,
     /// Copies of blobs on this node, if the store is slower than its disk.
-    pub hot: Option<Arc<BlobCache>>,
+    pub blob_cache: Option<Arc<BlobCache>>,
     /// True if manifests, tags and blobs may be deleted.
     pub delete: bool,
     /// True if manifests and tags record who changed them, also while events are off.
@@ -61,7 +61,7 @@ impl Default for Settings {
         Self {
             read_only: false,
             upstreams: None,
-            hot: None,
+            blob_cache: None,
             delete: false,
             redirect: true,
             redirect_above: 0,

@@ -95,7 +95,7 @@ impl Course {
     }
 
     /// Records the clusters of the last copy, and the state that it has left at the standby.
-    pub(super) async fn note_access(&self, from: &str, to: &str, hash: &Bytes) -> Result<(), Error> {
+    pub(super) async fn record_access(&self, from: &str, to: &str, hash: &Bytes) -> Result<(), Error> {
         let change = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
             if own.epoch == self.pairings.own.epoch {
                 let is_news = own.access_hash != hash || own.access_to != to || own.access_synced_wall == 0;
@@ -137,11 +137,11 @@ impl Course {
             return Ok(Some(reason));
         }
         let from = home.cluster_id.clone();
-        self.note_access(&from, INCOMPLETE, &access_hash(standby)).await?;
+        self.record_access(&from, INCOMPLETE, &access_hash(standby)).await?;
         target.ask::<()>(Kind::PutAccess(home)).await?;
         let copied: AccessCopy = target.ask(Kind::GetAccess(self.get_access())).await?;
         let to = copied.cluster_id.clone();
-        self.note_access(&from, &to, &access_hash(copied)).await?;
+        self.record_access(&from, &to, &access_hash(copied)).await?;
         Ok(None)
     }
 }

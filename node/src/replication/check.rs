@@ -228,7 +228,7 @@ impl Check {
         checked.access_differs = source.survey.access_hash != target.survey.access_hash;
         if rule.access && !checked.access_differs {
             course
-                .note_access(&source.survey.cluster_id, &target.survey.cluster_id, &target.survey.access_hash)
+                .record_access(&source.survey.cluster_id, &target.survey.cluster_id, &target.survey.access_hash)
                 .await?;
         }
         if rule.failover && source.survey.stamps.is_empty() {

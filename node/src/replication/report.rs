@@ -121,13 +121,13 @@ pub(crate) async fn steer(
     for Rule { name: rule, paused, .. } in meant {
         let steer = match order {
             Order::Pause | Order::Resume => {
-                wire::SteerReplication { rule, paused: Some(order == Order::Pause), ..Default::default() }
+                wire::UpdateReplication { rule, paused: Some(order == Order::Pause), ..Default::default() }
             }
             Order::Run { .. } if paused => {
                 bail!(Refused(format!("{rule} is paused: run flotillactl replication resume {rule} first")))
             }
             Order::Run { overwrite, delete } => {
-                wire::SteerReplication { rule, paused: None, run: true, overwrite, delete }
+                wire::UpdateReplication { rule, paused: None, run: true, overwrite, delete }
             }
         };
         metadata.change(steer).await?;

@@ -241,7 +241,13 @@ async fn no_access_is_copied_with_a_site_below_level_7() {
     let home = Side::new(SiteRole::Home);
     let standby = Side::at_level(SiteRole::Replica, 6);
     let policy = "rules: []\nretention: [{repositories: '**', exceptrepositories: base, tags: '*', last: 1}]";
-    Access::open().with_state(home.store.clone(), None).steward().unwrap().apply(None, policy, 0, None).await.unwrap();
+    Access::open()
+        .with_state(home.store.clone(), None)
+        .management()
+        .unwrap()
+        .apply(None, policy, 0, None)
+        .await
+        .unwrap();
 
     let with_access = rule("to: 'http://other.test', failover: true, access: true");
     let link = Arc::new(Link::open(with_access, Sites::new(home.registry.clone()), String::new()).unwrap());

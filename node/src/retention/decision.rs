@@ -178,7 +178,7 @@ impl Rules {
     }
 
     /// The fates of those tags of a repository that are `wanted`, the newest first. Reads all its tags if a rule names it.
-    pub(crate) fn fates(
+    pub(crate) fn decisions(
         &self,
         view: &View,
         (name, repository): (&str, &Repository),
@@ -208,11 +208,11 @@ impl Rules {
     ) -> Result<Vec<RetentionDecision>, Error> {
         let rules = self.retention_of(name);
         let cluster = view.cluster()?;
-        let Some(keeping) = cluster.keeping.as_ref().filter(|_| !rules.is_empty() && !repository.cached) else {
+        let Some(retention) = cluster.retention.as_ref().filter(|_| !rules.is_empty() && !repository.cached) else {
             return Ok(Vec::new());
         };
         let holds = self.holds(view, &cluster, (name, repository));
-        let mut fates = Vec::new();
+        let mut decisions = Vec::new();
         let named = named.map_or_else(|| self.named(view, name, repository.id), Ok)?;
         let images = Images { view, repository: repository.id, holds: &holds, grace_ms: view.gc()?.0.grace_ms };
         let selections: Vec<Selection<'_>> =
@@ -225,7 +225,7 @@ impl Rules {
             let Some(digest) = Digest::from_bytes(&record.digest).filter(|_| is_wanted) else { continue };
             let is_pushed = |manifest: &wire::Manifest| !matches!(manifest.waits, Some(Waits::UsedMono(_)));
             let Some(manifest) = view.manifest(repository.id, &digest)?.filter(is_pushed) else { continue };
-            let earliest = keeping.since_mono.max(holds.committed(record.by.as_ref()).unwrap_or(0));
+            let earliest = retention.since_mono.max(holds.committed(record.by.as_ref()).unwrap_or(0));
             let pulled = holds.last_pull(&manifest)?;
             let used = pulled.map_or(0, |recorded| holds.pulled_at_most(recorded));
             let ends = selections.iter().filter_map(|selection| {
@@ -249,7 +249,7 @@ impl Rules {
                     let has_count = counts(rule).tags > 0 || counts(rule).images > 0;
                     has_count && names(set, &tag.name)
                 });
-            fates.push(RetentionDecision {
+            decisions.push(RetentionDecision {
                 tag,
                 digest,
                 rule,
@@ -263,7 +263,7 @@ impl Rules {
                 has_home,
             });
         }
-        Ok(fates)
+        Ok(decisions)
     }
 
     /// The fates of all tags, and then of the untagged images. Reads all manifests of the repository if a rule has `untagged`.
@@ -272,16 +272,16 @@ impl Rules {
         view: &View,
         (name, repository): (&str, &Repository),
     ) -> Result<Vec<RetentionDecision>, Error> {
-        let mut fates = self.fates(view, (name, repository), &|_| true)?;
+        let mut decisions = self.decisions(view, (name, repository), &|_| true)?;
         let cluster = view.cluster()?;
         let holds = self.holds(view, &cluster, (name, repository));
         let Some(rule) = holds.untagged_rule() else {
-            return Ok(fates);
+            return Ok(decisions);
         };
         let mut after = None;
         loop {
             let page = view.manifests(repository.id, after.as_ref(), PAGE)?;
-            let Some(last) = page.last() else { return Ok(fates) };
+            let Some(last) = page.last() else { return Ok(decisions) };
             after = Some(*last);
             for digest in page {
                 let Some(manifest) = view.untagged_image(repository.id, &digest)? else { continue };
@@ -290,7 +290,7 @@ impl Rules {
                     continue;
                 }
                 let hold = holds.of(&digest.to_bytes(), &manifest, None)?;
-                fates.push(RetentionDecision {
+                decisions.push(RetentionDecision {
                     tag: wire::DueTag::default(),
                     digest,
                     rule,

@@ -16,9 +16,9 @@ use flotilla_metadata::{
 };
 use flotilla_proto::{
     admin::{
-        keeping::{Removal, Removals},
         namespaces::namespace_of,
         replication::TakeoverPlan,
+        retention::{Removal, Removals},
     },
     metadata::{CONTENT_LEVEL, HOUR_MS},
     oci::{Digest, attachment::digest_in_referrers_tag},
@@ -91,17 +91,18 @@ impl Rules {
                 let merge = |name: &str, record, document| Ok(self.with(name, record, document));
                 let merged = if own.is_none() { documents.get(view, &cluster, name.as_str(), merge)? } else { None };
                 let rules = merged.as_deref().unwrap_or(self);
-                let fates = rules.all_fates(view, (name.as_str(), &repository))?;
-                warnings
-                    .extend(doubt(name.as_str(), &fates).filter(|_| warnings.len() < OTHERS_MAX).map(Warning::Other));
+                let decisions = rules.all_fates(view, (name.as_str(), &repository))?;
+                warnings.extend(
+                    doubt(name.as_str(), &decisions).filter(|_| warnings.len() < OTHERS_MAX).map(Warning::Other),
+                );
                 if warnings.len() < OTHERS_MAX {
                     warnings.extend(rules.kept_digest_tags(view, name.as_str(), repository.id)?.map(Warning::Other));
                 }
                 if let Some(overridden) = &mut overridden {
-                    overridden.add(view, (name.as_str(), &repository), &fates)?;
+                    overridden.add(view, (name.as_str(), &repository), &decisions)?;
                 }
-                takeover::add_fates(&mut after_takeover, name.as_str(), &fates, cluster.mono);
-                add(&mut removals, rules, view, (name.as_str(), &repository), fates)?;
+                takeover::add_fates(&mut after_takeover, name.as_str(), &decisions, cluster.mono);
+                add(&mut removals, rules, view, (name.as_str(), &repository), decisions)?;
             }
         }
         warnings.extend(overridden.iter().flat_map(Overridden::warnings).map(Warning::Other));
@@ -187,10 +188,11 @@ fn full_at_once(namespace: &str, used: u64) -> String {
 }
 
 /// The warning if `last` keeps further tags of a repository, because their order is not known.
-fn doubt(name: &str, fates: &[RetentionDecision]) -> Option<String> {
-    let doubtful = fates.iter().filter(|fate| fate.among_last.is_some_and(|rank| rank.is_doubtful)).count() as u64;
-    let outranked = fates.iter().filter(|fate| fate.is_rank_guessed && fate.expires()).count() as u64;
-    if fates.iter().any(|fate| fate.is_rank_guessed) && doubtful + outranked > 0 {
+fn doubt(name: &str, decisions: &[RetentionDecision]) -> Option<String> {
+    let doubtful =
+        decisions.iter().filter(|decision| decision.among_last.is_some_and(|rank| rank.is_doubtful)).count() as u64;
+    let outranked = decisions.iter().filter(|decision| decision.is_rank_guessed && decision.expires()).count() as u64;
+    if decisions.iter().any(|decision| decision.is_rank_guessed) && doubtful + outranked > 0 {
         return Some(format!(
             "tags of {name} were copied without their push times, so their order is unknown: retention keeps {} that may be among the newest, and takes {outranked} for older because newer ones arrived later",
             count(doubtful, "more tag")
@@ -209,15 +211,15 @@ fn add(
     rules: &Rules,
     view: &View,
     (name, repository): (&str, &Repository),
-    fates: Vec<RetentionDecision>,
+    decisions: Vec<RetentionDecision>,
 ) -> Result<(), Error> {
     let mono = view.mono()?;
     let mut due = Vec::new();
     let mut going = BTreeSet::new();
-    for fate in fates.into_iter().rev().filter(RetentionDecision::is_outranked) {
-        let origin = rules.retention_origin(fate.rule);
-        let mut kept = fate.hold.as_ref().map(|hold| explain(hold, mono));
-        if let Some((kept, when)) = kept.as_mut().zip(fate.removal_after_takeover(mono)) {
+    for decision in decisions.into_iter().rev().filter(RetentionDecision::is_outranked) {
+        let origin = rules.retention_origin(decision.rule);
+        let mut kept = decision.hold.as_ref().map(|hold| explain(hold, mono));
+        if let Some((kept, when)) = kept.as_mut().zip(decision.removal_after_takeover(mono)) {
             kept.push_str(match when {
                 takeover::When::AtOnce => "; after a takeover, retention would remove it at once",
                 takeover::When::Later => "; after a takeover, retention would remove it later",
@@ -225,27 +227,27 @@ fn add(
         }
         let removal = Removal {
             repository: name.to_owned(),
-            tag: fate.tag.name.clone(),
-            digest: fate.digest.to_string(),
+            tag: decision.tag.name.clone(),
+            digest: decision.digest.to_string(),
             rule: origin.number,
             namespace: origin.namespace.map(str::to_owned),
-            pulled: fate.pulled.map(|pulled| time_at(pulled, mono)),
-            at: (fate.expires() && !fate.is_due(mono)).then(|| time_at(fate.until_mono, mono)),
+            pulled: decision.pulled.map(|pulled| time_at(pulled, mono)),
+            at: (decision.expires() && !decision.is_due(mono)).then(|| time_at(decision.until_mono, mono)),
             kept,
         };
-        let runs = matches!(fate.hold, Some(Hold::Runs(_) | Hold::Home(_)));
-        going.extend((!runs && !fate.is_untagged()).then(|| fate.tag.name.clone()));
+        let runs = matches!(decision.hold, Some(Hold::Runs(_) | Hold::Home(_)));
+        going.extend((!runs && !decision.is_untagged()).then(|| decision.tag.name.clone()));
         let (list, limit) = if runs {
             (&mut removals.listed_running, OTHERS_MAX)
-        } else if fate.is_due(mono) {
+        } else if decision.is_due(mono) {
             removals.recently_pulled +=
-                u64::from(fate.pulled.is_some_and(|pulled| mono.saturating_sub(pulled) < RECENT_MS));
-            let (number, list) = match fate.is_untagged() {
+                u64::from(decision.pulled.is_some_and(|pulled| mono.saturating_sub(pulled) < RECENT_MS));
+            let (number, list) = match decision.is_untagged() {
                 true => (&mut removals.untagged, &mut removals.listed_untagged),
                 false => (&mut removals.tags, &mut removals.listed),
             };
             *number += 1;
-            due.push(fate);
+            due.push(decision);
             (list, LISTED_MAX)
         } else {
             removals.later += 1;
@@ -257,7 +259,7 @@ fn add(
     removals.bytes = removals.bytes.saturating_add(freed(view, repository.id, &due)?);
     let stays = |tag: &str| !going.contains(tag) && !view.is_attachment(name, tag);
     if !going.is_empty() && view.list_tags(Order::Name, repository.id, &[], 1, &stays)?.is_empty() {
-        let is_now = due.iter().filter(|fate| !fate.is_untagged()).count() == going.len();
+        let is_now = due.iter().filter(|decision| !decision.is_untagged()).count() == going.len();
         let list = if is_now { &mut removals.emptied } else { &mut removals.emptied_later };
         list.extend((list.len() < OTHERS_MAX).then(|| name.to_owned()));
     }
@@ -267,7 +269,7 @@ fn add(
 /// Bytes by which the usage falls without these tags and images.
 fn freed(view: &View, id: RepositoryId, due: &[RetentionDecision]) -> Result<u64, Error> {
     let mut lost = BTreeMap::<Digest, u64>::new();
-    due.iter().for_each(|fate| *lost.entry(fate.digest).or_default() += u64::from(!fate.is_untagged()));
+    due.iter().for_each(|decision| *lost.entry(decision.digest).or_default() += u64::from(!decision.is_untagged()));
     let (mut untagged, mut going) = (BTreeSet::new(), BTreeSet::new());
     for (digest, tags) in lost {
         if view.manifest(id, &digest)?.is_some_and(|manifest| manifest.tags == tags) {

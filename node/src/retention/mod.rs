@@ -116,7 +116,7 @@ impl Latest {
         if known.version == cluster.access.map_or(0, |access| access.policy_version) {
             return Ok(known);
         }
-        let applied_mono = cluster.keeping.map_or(0, |keeping| keeping.applied_mono);
+        let applied_mono = cluster.retention.map_or(0, |retention| retention.applied_mono);
         let rules = Arc::new(Rules::new(view.policy()?.unwrap_or_default(), applied_mono));
         *self.0.write() = rules.clone();
         Ok(rules)

@@ -27,22 +27,24 @@ impl Overridden {
         (of_policy > 0 && !alone.retention.is_empty()).then_some(Self { alone, kept: BTreeMap::new() })
     }
 
-    /// `fates` are those under all rules. The policy's come first, so their numbers are those in its file.
+    /// `decisions` are those under all rules. The policy's come first, so their numbers are those in its file.
     pub(super) fn add(
         &mut self,
         view: &View,
         repository: (&str, &Repository),
-        fates: &[RetentionDecision],
+        decisions: &[RetentionDecision],
     ) -> Result<(), Error> {
         let mono = view.mono()?;
         let actual: HashMap<&str, &RetentionDecision> =
-            fates.iter().map(|fate| (fate.tag.name.as_str(), fate)).collect();
-        for wanted in self.alone.fates(view, repository, &|_| true)?.iter().filter(|fate| fate.is_outranked()) {
+            decisions.iter().map(|decision| (decision.tag.name.as_str(), decision)).collect();
+        for wanted in
+            self.alone.decisions(view, repository, &|_| true)?.iter().filter(|decision| decision.is_outranked())
+        {
             let rule = match actual.get(wanted.tag.name.as_str()) {
                 // A tag in the `except` of the policy has no fate.
                 None => None,
                 Some(RetentionDecision { among_last: Some(rank), .. }) => Some(rank.rule),
-                Some(fate) if fate.until_mono > wanted.until_mono.max(mono) => Some(fate.rule),
+                Some(decision) if decision.until_mono > wanted.until_mono.max(mono) => Some(decision.rule),
                 Some(_) => continue,
             };
             let first = || KeptTags { number: 0, example: format!("{}:{}", repository.0, wanted.tag.name) };

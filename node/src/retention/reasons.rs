@@ -77,8 +77,8 @@ impl Rules {
         let mut kept = BTreeMap::new();
         if self.retention_of(name).iter().any(|(.., set)| tags.iter().any(|tag| names(set, tag))) {
             let mono = view.mono()?;
-            let fates = self.fates_of(view, (name, repository), tags)?;
-            kept.extend(fates.iter().map(|fate| (fate.tag.name.clone(), fate.describe(self, mono))));
+            let decisions = self.fates_of(view, (name, repository), tags)?;
+            kept.extend(decisions.iter().map(|decision| (decision.tag.name.clone(), decision.describe(self, mono))));
         }
         for tag in tags.iter().filter(|_| !repository.cached) {
             let Some(rule) = self.immutable(view, name, tag).map(|number| self.immutable_origin(number)) else {

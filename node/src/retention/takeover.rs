@@ -61,10 +61,11 @@ impl Rules {
 }
 
 /// Counts those of a repository's fates that depend on its home.
-pub(super) fn add_fates(plan: &mut TakeoverPlan, repository: &str, fates: &[RetentionDecision], mono: u64) {
-    for fate in fates {
-        let Some(when) = fate.removal_after_takeover(mono) else { continue };
-        let reference = if fate.is_untagged() { format!("@{}", fate.digest) } else { format!(":{}", fate.tag.name) };
+pub(super) fn add_fates(plan: &mut TakeoverPlan, repository: &str, decisions: &[RetentionDecision], mono: u64) {
+    for decision in decisions {
+        let Some(when) = decision.removal_after_takeover(mono) else { continue };
+        let reference =
+            if decision.is_untagged() { format!("@{}", decision.digest) } else { format!(":{}", decision.tag.name) };
         add(plan, when, format!("{repository}{reference}"));
     }
 }

@@ -95,7 +95,7 @@ impl Round {
     async fn notice_changes(&mut self, view: View, registry: Registry) -> anyhow::Result<()> {
         let cluster = view.cluster()?;
         let writes = Changes {
-            tags: cluster.keeping.map_or(0, |keeping| keeping.tag_writes),
+            tags: cluster.retention.map_or(0, |retention| retention.tag_writes),
             documents: cluster.namespaces.map_or(0, |all| all.revision),
         };
         if self.read.is_some_and(|(seen, earliest)| seen == writes || earliest > cluster.mono) {
@@ -157,11 +157,15 @@ impl Retention {
         let policy_version = rules.version();
         let document_version = rules.document_version();
         let owned = name.to_owned();
-        let fates = spawn_blocking(move || rules.all_fates(&view, (&owned, &repository))).await??;
+        let decisions = spawn_blocking(move || rules.all_fates(&view, (&owned, &repository))).await??;
         let (due, later): (Vec<_>, Vec<_>) =
-            fates.into_iter().filter(RetentionDecision::expires).partition(|fate| fate.is_due(settled));
+            decisions.into_iter().filter(RetentionDecision::expires).partition(|decision| decision.is_due(settled));
         if due.is_empty() {
-            return Ok((0, later.iter().map(|fate| fate.until_mono).fold(latest, u64::min).max(earliest), earliest));
+            return Ok((
+                0,
+                later.iter().map(|decision| decision.until_mono).fold(latest, u64::min).max(earliest),
+                earliest,
+            ));
         }
         let due: Vec<_> = due.into_iter().rev().collect();
         let (mut rest, mut removed) = (due.as_slice(), 0);
@@ -172,20 +176,21 @@ impl Retention {
             let step_began = Instant::now();
             let room = room_for_events(&metadata.view()?.cluster()?).min(limit.into());
             let is_untagged = rest[0].is_untagged();
-            let step = rest.iter().take(usize::try_from(room)?).take_while(|fate| fate.is_untagged() == is_untagged);
+            let step =
+                rest.iter().take(usize::try_from(room)?).take_while(|decision| decision.is_untagged() == is_untagged);
             let sent = step.count();
             if sent == 0 {
                 break;
             }
             let repository = name.to_owned();
             let count = if is_untagged {
-                let digests = rest[..sent].iter().map(|fate| fate.digest.to_bytes().into()).collect();
+                let digests = rest[..sent].iter().map(|decision| decision.digest.to_bytes().into()).collect();
                 metadata
                     .change(wire::RemoveImages { policy_version, repository, digests, document_version })
                     .await?
                     .count
             } else {
-                let tags = rest[..sent].iter().map(|fate| fate.tag.clone()).collect();
+                let tags = rest[..sent].iter().map(|decision| decision.tag.clone()).collect();
                 metadata.change(wire::RemoveTags { policy_version, repository, tags, document_version }).await?.count
             };
             self.pace.spend_since(step_began, count);

@@ -127,12 +127,12 @@ impl Backlog {
         Some(wanted)
     }
 
-    pub(super) fn note_failure(&mut self, key: &str) {
+    pub(super) fn record_failure(&mut self, key: &str) {
         self.failing.insert(key.to_owned());
     }
 
     /// Ends the copy of an object of the segment list `list` that no store has.
-    pub(super) fn note_loss(&mut self, key: &str, list: Bytes) {
+    pub(super) fn record_loss(&mut self, key: &str, list: Bytes) {
         self.running.remove(key);
         self.failing.remove(key);
         self.lost.insert(key.to_owned(), list);
@@ -213,10 +213,10 @@ mod tests {
         let mut backlog = Backlog::after(0);
         backlog.add_page(vec![blob("lost", 2)], 3);
         assert_eq!(start_all(&mut backlog), ["lost"]);
-        backlog.note_failure("lost");
+        backlog.record_failure("lost");
         assert!(backlog.has_failures());
 
-        backlog.note_loss("lost", Bytes::from("list"));
+        backlog.record_loss("lost", Bytes::from("list"));
         assert!(!backlog.has_failures() && backlog.start_next().is_none());
         assert_eq!(backlog.losses(), (vec!["lost".to_owned()], Losses::from([Bytes::from("list")])));
         assert_eq!(backlog.archive_limit(), 1);

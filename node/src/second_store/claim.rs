@@ -144,7 +144,7 @@ async fn link_archives(pair: &Pair, found: &Marker, ours: &Marker, has_held_copy
             second.describe(),
             old.cluster_id
         );
-        return lineage::note_replaced(second, &new, &old).await;
+        return lineage::record_replaced(second, &new, &old).await;
     }
     if Parent::of(second, &new).await?.is_none() {
         let parent = Parent::of(&*pair.primary, &new).await?.filter(|parent| parent.place == old);

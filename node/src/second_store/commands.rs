@@ -16,7 +16,7 @@ use flotilla_proto::{
     admin::{Refused, stores::StoreChange},
     wire::{
         cluster::store_state::Sharing,
-        metadata::{Store, steer_stores::Step},
+        metadata::{Store, update_stores::Step},
     },
 };
 use std::time::Duration;

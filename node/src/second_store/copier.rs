@@ -193,7 +193,7 @@ impl Transfers<'_> {
             match outcome {
                 Outcome::Deleted if on_deleted == OnDeletedBlob::Stop && self.may_have_been_blob(key) => return,
                 Outcome::InBothStores | Outcome::Deleted => session.change_backlog(|backlog| backlog.remove(key)),
-                Outcome::Lost(list) => session.change_backlog(|backlog| backlog.note_loss(key, list)),
+                Outcome::Lost(list) => session.change_backlog(|backlog| backlog.record_loss(key, list)),
             }
         }
     }
@@ -274,7 +274,7 @@ impl Session<'_> {
             match self.copy_wanted(&wanted, is_retry).await {
                 Ok(outcome) => return (wanted, outcome),
                 Err(error) => {
-                    self.change_backlog(|backlog| backlog.note_failure(&wanted.segment.key));
+                    self.change_backlog(|backlog| backlog.record_failure(&wanted.segment.key));
                     self.node.tasks.copy.pause_after(error).await;
                     is_retry = true;
                 }

@@ -34,7 +34,7 @@ pub(super) fn longest_stay(delay: Duration) -> Duration {
 }
 
 /// Writes down those of the `keys` that no later state can record.
-pub(super) async fn note_unneeded(
+pub(super) async fn record_unneeded(
     second: &dyn BlobStore,
     place: &Place,
     view: View,
@@ -59,14 +59,14 @@ pub(super) async fn note_unneeded(
     let mut content = Content::default();
     content.push(&unneeded);
     let (pieces, sha256) = content.finish();
-    write::object(second, place.note_key(cluster.mono, &sha256)?, pieces).await
+    write::object(second, place.record_key(cluster.mono, &sha256)?, pieces).await
 }
 
 /// The notes of a cluster, each with its replicated time.
 async fn notes(second: &dyn BlobStore, place: &Place) -> anyhow::Result<Vec<(u64, Object)>> {
     let mut notes = Vec::new();
     read::each(second, &place.notes(), None, |listed| {
-        notes.extend(Place::note_mono(&listed.key).zip(Object::new(&listed)));
+        notes.extend(Place::record_mono(&listed.key).zip(Object::new(&listed)));
     })
     .await?;
     Ok(notes)

@@ -60,7 +60,7 @@ use crate::{
 use anyhow::{Context as _, ensure};
 use flotilla_base::config::{self, Config};
 use flotilla_metadata::MetadataStore;
-use flotilla_proto::wire::metadata::{self as wire, steer_stores::Step};
+use flotilla_proto::wire::metadata::{self as wire, update_stores::Step};
 use flotilla_raft::RaftStore;
 use metrics::Metrics;
 use parking_lot::Mutex;
@@ -234,7 +234,7 @@ impl SecondaryStore {
     /// Returns true if the state has changed.
     async fn steer(&self, step: Step) -> anyhow::Result<bool> {
         let metadata: &dyn MetadataStore = &*self.raft;
-        Ok(metadata.change(wire::SteerStores { step: Some(step) }).await?.count > 0)
+        Ok(metadata.change(wire::UpdateStores { step: Some(step) }).await?.count > 0)
     }
 
     fn copy_record(&self) -> anyhow::Result<Option<wire::SecondStore>> {

@@ -13,7 +13,7 @@ use crate::{
 use anyhow::{Context as _, bail, ensure};
 use flotilla_base::config;
 use flotilla_metadata::MetadataStore as _;
-use flotilla_proto::wire::metadata::{self as wire, steer_stores::Step};
+use flotilla_proto::wire::metadata::{self as wire, update_stores::Step};
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,

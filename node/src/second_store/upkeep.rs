@@ -118,7 +118,7 @@ impl Session<'_> {
         node.healer.record_if_many(&mut pass.losses).await?;
 
         if pass.notes_unneeded {
-            expiry::note_unneeded(&*pair.secondary, &node.place()?, node.raft.view()?, &page.unrecorded).await?;
+            expiry::record_unneeded(&*pair.secondary, &node.place()?, node.raft.view()?, &page.unrecorded).await?;
         }
         pass.missing += page.missing.len();
         pass.comparison.pass(page);

@@ -2,7 +2,7 @@
 
 use super::Node;
 use crate::auth::{
-    Access, BlockTickets, Htpasswd, PasswordFile, Passwords, People, Policy, Realm, Signer, Tickets, Tokens, Workloads,
+    Access, BlockTickets, Htpasswd, PasswordFile, Passwords, Policy, Realm, Signer, Sso, Tickets, Tokens, Workloads,
     sso::Round,
     token::{
         External,
@@ -53,9 +53,9 @@ pub(super) fn open(
     let policy = Policy::configured(config);
     let workloads = Workloads::open(&config.workloads).context("auth.workloads")?;
     lifecycle.spawn(lifecycle.draining().clone().run_until_cancelled_owned(workloads.watch()));
-    let people = People::open(config)?;
-    lifecycle.spawn(lifecycle.draining().clone().run_until_cancelled_owned(people.watch()));
-    let access = Access::new(policy, passwords, tokens).with_workloads(workloads).with_people(people);
+    let sso = Sso::open(config)?;
+    lifecycle.spawn(lifecycle.draining().clone().run_until_cancelled_owned(sso.watch()));
+    let access = Access::new(policy, passwords, tokens).with_workloads(workloads).with_sso(sso);
     Ok((access.with_users_who_need_rules(config.users_need_rules()), refusals, password_file))
 }
 
@@ -118,10 +118,10 @@ impl Node {
         self.raft.problems().register(kinds::ROBOTS, on_leader(|found| found.robots.clone()));
         self.raft.problems().register(kinds::LEAVERS, on_leader(|found| found.namespaces.clone()));
         self.supervisor.run(worker, credentials::INTERVAL);
-        if !self.access.people().is_empty() {
+        if !self.access.sso().is_empty() {
             let (access, raft, round) = (self.access.clone(), self.raft.clone(), Round::default());
             self.supervisor
-                .run(sso::People { access, leads: Box::new(move || raft.is_leader()), round }, sso::INTERVAL);
+                .run(sso::SsoWorker { access, leads: Box::new(move || raft.is_leader()), round }, sso::INTERVAL);
         }
     }
 }

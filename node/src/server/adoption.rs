@@ -10,7 +10,7 @@ use flotilla_client::words::count;
 use flotilla_metadata::MetadataStore;
 use flotilla_proto::{
     metadata::OLD_TREE,
-    wire::metadata::{SteerAdoption, steer_adoption::Step},
+    wire::metadata::{UpdateAdoption, update_adoption::Step},
 };
 use std::{sync::Arc, time::Duration};
 use tracing::warn;
@@ -56,7 +56,7 @@ impl Node {
             || anyhow::Ok(metadata.view()?.cluster()?.adoption.is_some_and(|adoption| adoption.wanted > adoption.done));
         self.say(Readiness::Starting("looking for new images in the data of registry:2".to_owned()));
         let pass = async {
-            while !is_running()? && metadata.change(SteerAdoption { step: Some(Step::Repeat(false)) }).await.is_err() {
+            while !is_running()? && metadata.change(UpdateAdoption { step: Some(Step::Repeat(false)) }).await.is_err() {
                 tokio::time::sleep(Adopter::INTERVAL).await;
             }
             // A follower may not have applied the request yet. A failure only shortens the wait.
@@ -88,7 +88,7 @@ impl Node {
                 anyhow::ensure!(has_begun, establish::distribution(&self.blobs.describe()));
                 "adopting the data of registry:2".to_owned()
             }
-            Ok(true) => match metadata.change(SteerAdoption { step: Some(Step::Begin(!self.blobs.links())) }).await {
+            Ok(true) => match metadata.change(UpdateAdoption { step: Some(Step::Begin(!self.blobs.links())) }).await {
                 Ok(_) => "adopting the data of registry:2".to_owned(),
                 Err(error) => error.to_string(),
             },

@@ -5,7 +5,7 @@ use crate::{
     admin::storage::StorageSurvey,
     auth::Access,
     degraded::Outage,
-    fencing::{Ownership, establish},
+    fencing::{Fencing, establish},
     health::Health,
     http,
     proxy::CurrentNames,
@@ -39,13 +39,13 @@ impl Node {
         access: Access,
         metrics: &mut MetricsRegistry,
     ) -> anyhow::Result<Self> {
-        let ownership = build_ownership(&config, opened)?;
-        let raft = build_raft(&config, &lifecycle, opened, &ownership, metrics).await?;
+        let fencing = build_fencing(&config, opened)?;
+        let raft = build_raft(&config, &lifecycle, opened, &fencing, metrics).await?;
         let outage = Outage::new(&config, raft.clone(), opened.blob_metrics.clone(), opened.monitors.clone());
 
         let blob_cache = build_blob_cache(&config, &lifecycle, metrics)?;
         let upstreams = Arc::<CurrentNames>::default();
-        let settings = Settings { hot: blob_cache, ..Settings::of(&config, Some(upstreams.clone())) };
+        let settings = Settings { blob_cache: blob_cache, ..Settings::of(&config, Some(upstreams.clone())) };
         let registry = Registry::new(outage.content(), opened.stores.serving(), lifecycle.clone(), settings);
 
         let supervisor = build_supervisor(&lifecycle, &raft, metrics);
@@ -79,7 +79,7 @@ impl Node {
             lifecycle,
             readiness: watch::Sender::new(Readiness::Starting("waiting for the cluster".into())),
             raft,
-            ownership,
+            fencing,
             outage,
             store_refusal: Arc::default(),
             registry,
@@ -92,20 +92,20 @@ impl Node {
 }
 
 /// If the previous process has asked for it, this first moves the node's metadata aside, so that Raft starts without it.
-fn build_ownership(config: &Config, opened: &Opened) -> anyhow::Result<Ownership> {
+fn build_fencing(config: &Config, opened: &Opened) -> anyhow::Result<Fencing> {
     let aside = Aside::carry_out(&config.data_dir)?;
     if let Some((_, folder)) = &aside {
         warn!("moved the metadata of this node to {}", folder.display());
     }
 
-    Ok(Ownership::new(config, opened.monitors.clone(), aside.map(|(cause, _)| cause)))
+    Ok(Fencing::new(config, opened.monitors.clone(), aside.map(|(cause, _)| cause)))
 }
 
 async fn build_raft(
     config: &Config,
     lifecycle: &Lifecycle,
     opened: &Opened,
-    ownership: &Ownership,
+    fencing: &Fencing,
     metrics: &mut MetricsRegistry,
 ) -> anyhow::Result<Arc<RaftStore>> {
     let store_owner = match config.cluster {
@@ -115,9 +115,9 @@ async fn build_raft(
 
     // Without an origin, a node with an empty data directory creates an empty registry.
     let restores_from_backup = config.backup.is_some() && !is_new_store(config);
-    let origin = restores_from_backup.then(|| -> Arc<dyn Origin> { Arc::new(ownership.clone()) });
+    let origin = restores_from_backup.then(|| -> Arc<dyn Origin> { Arc::new(fencing.clone()) });
 
-    let sources = raft::Sources { origin, witness: Some(Arc::new(ownership.clone())), store_owner };
+    let sources = raft::Sources { origin, backup_log: Some(Arc::new(fencing.clone())), store_owner };
     RaftStore::start(config, lifecycle, metrics, raft::Options::of(config), sources).await.context("cluster")
 }
 

@@ -3,7 +3,7 @@
 use super::Node;
 use crate::{
     admin,
-    auth::{People, Workloads},
+    auth::{Sso, Workloads},
     health::Health,
     replication,
 };
@@ -29,7 +29,7 @@ pub(super) struct ReadinessMetrics {
 struct Metrics {
     raft: Arc<RaftStore>,
     workloads: Workloads,
-    people: People,
+    sso: Sso,
 }
 
 impl Node {
@@ -39,7 +39,7 @@ impl Node {
         let member = Metrics {
             raft: self.raft.clone(),
             workloads: self.access.workloads().clone(),
-            people: self.access.people().clone(),
+            sso: self.access.sso().clone(),
         };
 
         metrics.register_collector(Box::new(admin::StateMetrics::new(self.raft.clone())));
@@ -124,7 +124,7 @@ impl Collector for Metrics {
             "source",
             &sources,
         )?;
-        let sources: Vec<_> = self.people.failures().map(|(name, why)| (name, u64::from(why.is_some()))).collect();
+        let sources: Vec<_> = self.sso.failures().map(|(name, why)| (name, u64::from(why.is_some()))).collect();
         family(
             "flotilla_login_source_failing",
             "1 while this node cannot use the LDAP directory (`auth.ldap`) or the OIDC provider (`auth.oidc`). \
@@ -135,7 +135,7 @@ impl Collector for Metrics {
         // Before the node belongs to a cluster, there are no further values.
         let cluster = self.raft.view().and_then(|view| view.cluster());
         let (Some(vitals), Ok(cluster)) = (self.raft.vitals(), cluster) else { return Ok(()) };
-        let ages = self.people.review_ages(cluster.mono);
+        let ages = self.sso.review_ages(cluster.mono);
         let ages: Vec<_> = ages.iter().map(|(source, age)| (source.as_str(), *age)).collect();
         family(
             "flotilla_account_review_age_seconds",

@@ -34,7 +34,7 @@ use crate::{
     auth::Access,
     backup::{self, Archiver},
     degraded::Outage,
-    fencing::Ownership,
+    fencing::Fencing,
     gc::{self, settings::Delays},
     health::Health,
     http,
@@ -118,12 +118,12 @@ struct Running {
 }
 
 /// Fences this node while another cluster owns the blob store.
-async fn watch_ownership(ownership: Ownership, raft: Arc<RaftStore>, lifecycle: Lifecycle, fenced: Gauge) {
+async fn watch_fence(fencing: Fencing, raft: Arc<RaftStore>, lifecycle: Lifecycle, fenced: Gauge) {
     let fence = |reason: Option<String>| {
         fenced.set(i64::from(reason.is_some()));
         raft.set_fence(reason);
     };
-    ownership.watch(&raft, &lifecycle, fence).await;
+    fencing.watch(&raft, &lifecycle, fence).await;
 }
 
 /// Tells the probes, the log and systemd if the readiness has changed.
@@ -168,7 +168,7 @@ struct Node {
     lifecycle: Lifecycle,
     readiness: watch::Sender<Readiness>,
     raft: Arc<RaftStore>,
-    ownership: Ownership,
+    fencing: Fencing,
     outage: Arc<Outage>,
     /// Set while the blob store refuses the trial write.
     store_refusal: Arc<Mutex<Option<String>>>,
@@ -210,7 +210,7 @@ impl Node {
         services.spawn(count_problems);
         services.spawn(self.outage.clone().run());
         services.spawn(readiness::keep_reading(self.raft.clone()));
-        services.spawn(watch_ownership(self.ownership.clone(), self.raft.clone(), self.lifecycle.clone(), fenced));
+        services.spawn(watch_fence(self.fencing.clone(), self.raft.clone(), self.lifecycle.clone(), fenced));
 
         Ok(Running { services, operators, accepting: None, archiver: None })
     }

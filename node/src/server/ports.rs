@@ -59,7 +59,7 @@ impl Node {
         );
         let operators = Operators::new(admin::Parts {
             reporter: self.reporter(),
-            ownership: self.ownership.clone(),
+            fencing: self.fencing.clone(),
             access: self.access.clone(),
             desk: admin::Desk::new(self.registry.clone()),
             verifier,
@@ -123,7 +123,7 @@ impl Node {
             pulls: None,
             web: Some(web),
         };
-        let front = http::Front::new(setup, Some(cluster_id), self.admission.clone(), Some(operators));
+        let http_server = http::HttpServer::new(setup, Some(cluster_id), self.admission.clone(), Some(operators));
         let settings = server::Settings {
             metrics: Some(self.http_metrics.clone()),
             limits,
@@ -139,7 +139,9 @@ impl Node {
         let remotes = self.remotes.clone();
         let handle = move |request| {
             let remotes = remotes.read().clone();
-            front.with_remotes(remotes.proxy().cloned(), remotes.pulls()).handle_detached(request, requests.clone())
+            http_server
+                .with_remotes(remotes.proxy().cloned(), remotes.pulls())
+                .handle_detached(request, requests.clone())
         };
         Ok(self.lifecycle.spawn(server::serve(public, self.lifecycle.clone(), settings, handle)))
     }

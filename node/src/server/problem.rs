@@ -45,8 +45,8 @@ impl Node {
         problems.register(kinds::LOAD, move || admission.problems());
         let refusal = self.store_refusal.clone();
         problems.register(kinds::STORE, move || Some(Finding::new(refusal.lock().clone()?, [Remedy::FixFirstStore])));
-        let ownership = self.ownership.clone();
-        problems.register(kinds::STORE, move || ownership.problems());
+        let fencing = self.fencing.clone();
+        problems.register(kinds::STORE, move || fencing.problems());
         let monitors = opened.monitors.clone();
         problems.register(kinds::HAZARD, move || monitors.report(monitors.stores().primary_id()).hazards);
         if let Some(served) = opened.ordered.as_ref().map(|ordered| ordered.served.clone()) {
@@ -61,12 +61,11 @@ impl Node {
         if let Some(audit) = &self.audit {
             problems.register(kinds::AUDIT, audit.watch_losses());
         }
-        let people = self.access.people().clone();
-        problems.register(kinds::LOGINS, move || people.problems());
+        let sso = self.access.sso().clone();
+        problems.register(kinds::LOGINS, move || sso.problems());
         let access = self.access.clone();
-        problems.register(kinds::ACCOUNTS, move || {
-            access.people().review_problem().into_iter().chain(access.name_problem())
-        });
+        problems
+            .register(kinds::ACCOUNTS, move || access.sso().review_problem().into_iter().chain(access.name_problem()));
         let access = self.access.clone();
         problems
             .register(kinds::ROBOTS, move || access.robots().map(Robots::former_secrets_in_use).unwrap_or_default());

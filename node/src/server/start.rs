@@ -68,7 +68,7 @@ impl Node {
         self.await_minimum_level().await;
         self.say(Readiness::Starting("comparing the blob store's marker".into()));
         let (leads, say) = (|| self.raft.is_leader(), |reason| self.say(Readiness::Starting(reason)));
-        self.ownership
+        self.fencing
             .establish(&*self.raft, &leads, &cluster_id, (is_new_store(&self.config), self.config.adopt), &say)
             .await?;
         while let Some(reason) = self.outage.awaited_proof() {

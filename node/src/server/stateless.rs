@@ -39,13 +39,14 @@ pub(super) async fn run(config: &Config, stateless: &config::Stateless, lifecycl
     if let Err(error) = raft::make_dir(directory) {
         warn!("keeping no copies on the disk: cannot create stateless.directory {}: {error}", directory.display());
     }
-    let hot = BlobCache::open(config.blob_cache, directory, blobcache::Metrics::register(&mut metrics), &lifecycle)?;
+    let blob_cache =
+        BlobCache::open(config.blob_cache, directory, blobcache::Metrics::register(&mut metrics), &lifecycle)?;
     let scheme = if config.http.tls.is_some() { "https" } else { "http" };
-    let node = StatelessNode::open(stateless, scheme, hot, &lifecycle, &mut metrics).await?;
+    let node = StatelessNode::open(stateless, scheme, blob_cache, &lifecycle, &mut metrics).await?;
 
     let tls = config.http.tls.clone().map(|tls| open_tls(tls, &lifecycle, &mut metrics)).transpose()?;
     let access_log = http::AccessLog::open(config.log.access_log).context("log.accesslog")?;
-    let front = Arc::new(http::StatelessFront {
+    let http_server = Arc::new(http::StatelessServer {
         node: node.clone(),
         admission: admission.clone(),
         readiness: readiness.subscribe(),
@@ -73,15 +74,15 @@ pub(super) async fn run(config: &Config, stateless: &config::Stateless, lifecycl
     // The port opens before a member is ready, so that clients get an error which says so.
     let public = listen::public(&config.http).await.context("http.addr")?.listen()?;
     let settings = server::Settings {
-        metrics: Some(front.metrics.clone()),
-        limits: front.limits,
+        metrics: Some(http_server.metrics.clone()),
+        limits: http_server.limits,
         headers: config.http.headers.clone(),
         http1_only: !config.http.http2,
         tls: tls.map(|tls| tls.acceptor.with_admission(admission.clone())),
         header_case,
     };
     info!("listening on {public}{}", if settings.tls.is_some() { ", tls" } else { "" });
-    let handle = move |request| front.clone().handle(request);
+    let handle = move |request| http_server.clone().handle(request);
     let accepting = lifecycle.spawn(server::serve(public, lifecycle.clone(), settings, handle));
 
     let follow_members = node.watch(|members| {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 impl Node {
     pub(super) fn web(&self, cluster_id: &str, operators: Arc<Operators>) -> http::Web {
         let Config { web, token, .. } = &self.config;
-        let is_external = !self.config.has_people() && token.is_some();
+        let is_external = !self.config.has_sso() && token.is_some();
         let has_ui = web.ui.is_enabled();
         if has_ui && is_external {
             tracing::info!(

@@ -27,7 +27,7 @@ impl Avoidance {
         }
     }
 
-    pub(super) fn note_success(&mut self) {
+    pub(super) fn record_success(&mut self) {
         self.length = Duration::ZERO;
     }
 

@@ -130,12 +130,12 @@ impl RemoteBlob {
 
     fn has_verified_copy(&self) -> bool {
         let Offer { id, size, .. } = &*self.offer;
-        self.node.verifier.is_verified(id) && self.node.hot.has_remote(id, *size)
+        self.node.verifier.is_verified(id) && self.node.blob_cache.has_remote(id, *size)
     }
 
     fn cache_reader(&self, range: Range<u64>) -> blobcache::Reader {
         let fetcher = Arc::new(BlockFetcher { node: self.node.clone(), offer: self.offer.clone() });
-        blobcache::Reader::of_remote(self.node.hot.clone(), fetcher, &self.offer.id, self.offer.size, range)
+        blobcache::Reader::of_remote(self.node.blob_cache.clone(), fetcher, &self.offer.id, self.offer.size, range)
     }
 }
 
@@ -204,7 +204,7 @@ impl BlobReader {
         if hasher.finish() == offer.digest {
             // The bytes of a member say nothing about the blocks in the cache.
             if matches!(self.source, Source::Cache(_)) && !self.has_changed_copy {
-                node.verifier.note_match(&offer.id);
+                node.verifier.record_match(&offer.id);
             }
             return Ok(());
         }

@@ -115,7 +115,7 @@ impl BlockRequest<'_> {
             Some(peers) if !self.node.verifier.distrusts_peers(&self.name.blob_id) => self.race_sources(peers).await?,
             Some(_) | None => self.ask_origin().await?,
         };
-        self.node.verifier.note_new_block(&self.name.blob_id);
+        self.node.verifier.record_new_block(&self.name.blob_id);
 
         // The time of a short block says little about the links.
         if self.length == BLOCK {
@@ -144,12 +144,12 @@ impl BlockRequest<'_> {
                 None => return Err(origin_error),
                 Some((winner, Ok(received))) => {
                     for overtaken in search.overtaken_by(winner).filter_map(|address| peers.find(address)) {
-                        self.note_failure(&overtaken, &Error::Overtaken);
+                        self.record_failure(&overtaken, &Error::Overtaken);
                     }
                     return Ok(received);
                 }
                 Some((Source::Peer(owner), Err(Error::Referred(parent)))) => {
-                    search.note_referral(owner, Some(parent).filter(|parent| peers.is_usable(*parent)));
+                    search.record_referral(owner, Some(parent).filter(|parent| peers.is_usable(*parent)));
                 }
                 Some((Source::Peer(peer), Err(_))) => search.stop_awaiting(peer),
                 Some((Source::Origin, Err(error))) => origin_error = error,
@@ -189,8 +189,8 @@ impl BlockRequest<'_> {
         let asker = accepts_referral.then(|| peers.own_address());
         let result = self.count(ByteSource::Peer, self.ask_peer(&peer, asker).await);
         match &result {
-            Ok(_) => peer.avoidance.lock().note_success(),
-            Err(error) => self.note_failure(&peer, error),
+            Ok(_) => peer.avoidance.lock().record_success(),
+            Err(error) => self.record_failure(&peer, error),
         }
         (source, result)
     }
@@ -202,7 +202,7 @@ impl BlockRequest<'_> {
         if let Some(in_bucket) = answer.as_ref().ok().and_then(InBucket::of) {
             match self.count(ByteSource::Bucket, self.ask_bucket(&in_bucket).await) {
                 Ok(received) => {
-                    self.node.bucket_avoidance.lock().note_success();
+                    self.node.bucket_avoidance.lock().record_success();
                     return Ok(received);
                 }
                 Err(error) => self.avoid_bucket(&error),
@@ -239,7 +239,7 @@ impl BlockRequest<'_> {
     }
 
     /// Probes find a peer that is dead or silent. One that is wrong or slow passes them, so it is avoided for a while.
-    fn note_failure(&self, peer: &Server, error: &Error) {
+    fn record_failure(&self, peer: &Server, error: &Error) {
         let (time, reason) = match error {
             Error::Stalled | Error::Overtaken => (avoidance::SHORT, error.to_string()),
             Error::WrongAnswer(_) => (avoidance::LONGEST, error.to_string()),

@@ -93,7 +93,7 @@ pub(crate) enum Error {
 pub(crate) struct StatelessNode {
     members: Members,
     peers: Option<Peers>,
-    hot: Arc<BlobCache>,
+    blob_cache: Arc<BlobCache>,
     /// Reads signed URLs.
     bucket: Client,
     /// Set after the bucket has failed, for example because a firewall lets only members through.
@@ -113,7 +113,7 @@ impl StatelessNode {
     pub(crate) async fn open(
         config: &config::Stateless,
         peer_scheme: &'static str,
-        hot: Arc<BlobCache>,
+        blob_cache: Arc<BlobCache>,
         lifecycle: &Lifecycle,
         registry: &mut Registry,
     ) -> anyhow::Result<Arc<Self>> {
@@ -128,7 +128,7 @@ impl StatelessNode {
         Ok(Arc::new(Self {
             members,
             peers,
-            hot,
+            blob_cache,
             bucket: Client::new(Settings { connect_timeout: CONNECT_MAX, ..Settings::default() })?,
             bucket_avoidance: Mutex::default(),
             confirmed_tickets: blob::ConfirmedTickets::default(),
@@ -172,7 +172,7 @@ impl StatelessNode {
             failed_peers: peers.iter().filter(|peer| !peer.is_ready()).count() as u64,
             is_isolated: self.peers.as_ref().is_some_and(Peers::is_isolated),
             digest_mismatches: self.metrics.digest_mismatches.get(),
-            removals: self.hot.removal_cursor().map_or(0, |cursor| cursor.number),
+            removals: self.blob_cache.removal_cursor().map_or(0, |cursor| cursor.number),
         }
     }
 

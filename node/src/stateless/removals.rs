@@ -66,13 +66,13 @@ impl StatelessNode {
     /// Drops the next page of the feed. Returns true if there was one.
     pub(super) async fn drop_removed(&self, member: &Server) -> bool {
         let _turn = self.removals_turn.lock().await;
-        let before = self.hot.removal_cursor();
+        let before = self.blob_cache.removal_cursor();
         let page = timeout(PAGE_WAIT, fetch_page(member, before.as_ref())).await.unwrap_or(Err(Error::Silent));
         let page = page.inspect_err(|error| debug!("cannot ask a member for removed blobs: {error}"));
         let Ok(Some(page)) = page else { return false };
 
         let has_moved = before.as_ref() != Some(&page.cursor);
-        self.hot.drop_removed(page).await;
+        self.blob_cache.drop_removed(page).await;
         has_moved
     }
 }

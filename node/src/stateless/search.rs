@@ -68,7 +68,7 @@ impl Search {
     }
 
     /// `parent` is `None` if this node cannot use the peer that `owner` has named. A second referral counts as a failure.
-    pub(super) fn note_referral(&mut self, owner: SocketAddr, parent: Option<SocketAddr>) {
+    pub(super) fn record_referral(&mut self, owner: SocketAddr, parent: Option<SocketAddr>) {
         self.stop_awaiting(owner);
         if !self.was_referred {
             self.was_referred = true;
@@ -115,7 +115,7 @@ mod tests {
         for (parent, expected) in [(Some(2), vec![2, 0]), (Some(5), vec![0]), (None, vec![0])] {
             let (mut search, nodes) = search_of(4);
             search.next_source(nodes.iter().copied());
-            search.note_referral(nodes[0], parent.map(|parent| nodes[parent]));
+            search.record_referral(nodes[0], parent.map(|parent| nodes[parent]));
             assert!(!search.accepts_referral());
 
             for next in expected {

@@ -93,7 +93,7 @@ impl Server {
         matches!(*self.health.lock(), Health::Silent(_)) && self.last_heard.lock().elapsed() >= GONE_AFTER
     }
 
-    fn note_sign_of_life(&self) {
+    fn record_sign_of_life(&self) {
         *self.last_heard.lock() = Instant::now();
     }
 
@@ -112,14 +112,14 @@ impl Server {
             *self.health.lock() = health_after(error);
         }
         let reply = result?;
-        self.note_sign_of_life();
+        self.record_sign_of_life();
         Ok(reply)
     }
 
     /// The next piece of a response of this server.
     pub(super) async fn next_piece(&self, reply: &mut Reply) -> Result<Option<Bytes>, Error> {
         let piece = reply.chunk().await?;
-        self.note_sign_of_life();
+        self.record_sign_of_life();
         Ok(piece)
     }
 
@@ -180,7 +180,7 @@ impl Server {
             },
             silent @ Health::Silent(_) => silent,
             answer => {
-                self.note_sign_of_life();
+                self.record_sign_of_life();
                 answer
             }
         }

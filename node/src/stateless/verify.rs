@@ -55,7 +55,7 @@ impl StatelessNode {
 
     /// Starts to hash the copy of a blob in the background, if it has all its blocks and is not verified yet.
     pub(super) fn check_if_complete(self: &Arc<Self>, offer: &Arc<Offer>) {
-        let is_due = !self.verifier.is_verified(&offer.id) && self.hot.has_remote(&offer.id, offer.size);
+        let is_due = !self.verifier.is_verified(&offer.id) && self.blob_cache.has_remote(&offer.id, offer.size);
         // A response may be dropped after the runtime has ended.
         if !is_due || Handle::try_current().is_err() {
             return;
@@ -73,21 +73,21 @@ impl StatelessNode {
     async fn hash_copy(&self, offer: &Offer) {
         let _turn = self.verifier.background_turns.acquire().await;
         let mut hasher = Hasher::new(offer.digest.algorithm());
-        let is_complete = self.hot.scan_remote(&offer.id, offer.size, |piece| hasher.update(piece)).await;
+        let is_complete = self.blob_cache.scan_remote(&offer.id, offer.size, |piece| hasher.update(piece)).await;
         if !is_complete {
             return;
         }
 
         if hasher.finish() == offer.digest {
-            self.verifier.note_match(&offer.id);
+            self.verifier.record_match(&offer.id);
         } else {
             self.drop_wrong_copy(offer);
         }
     }
 
     pub(super) fn drop_wrong_copy(&self, offer: &Offer) {
-        self.verifier.note_mismatch(&offer.id);
-        self.hot.evict_remote(&offer.id, offer.size);
+        self.verifier.record_mismatch(&offer.id);
+        self.blob_cache.evict_remote(&offer.id, offer.size);
         self.metrics.digest_mismatches.inc();
         warn!(
             "the copy of blob {} does not match its digest: it is dropped, and the next pull fetches it without peers",
@@ -112,17 +112,17 @@ impl Verifier {
         self.verified.get(blob_id).is_some()
     }
 
-    pub(super) fn note_match(&self, blob_id: &str) {
+    pub(super) fn record_match(&self, blob_id: &str) {
         self.verified.insert(blob_id.to_owned(), ());
     }
 
-    fn note_mismatch(&self, blob_id: &str) {
+    fn record_mismatch(&self, blob_id: &str) {
         self.verified.remove(blob_id);
         self.mismatches.insert(blob_id.to_owned(), Instant::now());
     }
 
     /// The block may replace one that was evicted after the blob had been verified.
-    pub(super) fn note_new_block(&self, blob_id: &str) {
+    pub(super) fn record_new_block(&self, blob_id: &str) {
         self.verified.remove(blob_id);
     }
 

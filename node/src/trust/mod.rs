@@ -32,7 +32,7 @@ pub(crate) fn names_a_source(rules: &wire::TrustRules) -> bool {
 /// Time for which no scanner was heard, in milliseconds; `None` if no rule needs one.
 pub(crate) fn silence(view: &View, rules: &wire::TrustRules) -> Result<Option<u64>, Error> {
     let cluster = view.cluster()?;
-    let applied = || cluster.keeping.map_or(0, |keeping| keeping.applied_mono);
+    let applied = || cluster.retention.map_or(0, |retention| retention.applied_mono);
     let since = cluster.scanning.map_or_else(applied, |scanning| scanning.heard_mono);
     Ok(rules.rules.iter().any(|rule| rule.severity.is_some()).then(|| cluster.mono.saturating_sub(since)))
 }

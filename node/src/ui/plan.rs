@@ -8,7 +8,7 @@ use crate::{
     auth::plan::{Change, DocumentPlan},
     warning::Warning,
 };
-use flotilla_proto::admin::keeping::{Removal, Removals};
+use flotilla_proto::admin::retention::{Removal, Removals};
 use maud::{Markup, html};
 
 /// Number of items in each list.

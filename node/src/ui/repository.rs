@@ -9,8 +9,8 @@ use super::{
 use flotilla_client::text::visible;
 use flotilla_proto::{
     admin::{
-        keeping::{DeletedRepository, Rollback},
         repositories::{Chart, Description},
+        retention::{DeletedRepository, Rollback},
     },
     browse::Repository,
     oci::Digest,

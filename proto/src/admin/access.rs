@@ -1,6 +1,6 @@
 //! Requests and responses about access: the policy, robots and logins. `/api/v1` has the same JSON for robots.
 
-use super::keeping::Removals;
+use super::retention::Removals;
 use crate::browse::Time;
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +71,7 @@ pub struct Plan {
     /// Parts that are valid, but probably not meant.
     pub warnings: Vec<String>,
     /// Reasons why it cannot be applied.
-    pub mistakes: Vec<Mistake>,
+    pub mistakes: Vec<ValidationError>,
     /// Tags that its retention rules remove; `None` if it has no such rules.
     pub removals: Option<Removals>,
     /// Images that its trust rules block anew; `None` if these rules do not change.
@@ -80,8 +80,8 @@ pub struct Plan {
 
 /// A mistake in a document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Mistake {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Mistake"))]
+pub struct ValidationError {
     /// Its place, like `rule 2`.
     pub place: String,
     /// Description of the problem.

@@ -10,9 +10,6 @@ use super::addresses::{Addresses, GetAddresses};
 use super::adoption::{Adoption, CommitAdoption, GetAdoption, ResolveAdoption, RunAdoption};
 use super::certificate::RetryCertificate;
 use super::findings::{Ranking, SearchFindings};
-use super::keeping::{
-    self, GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
-};
 use super::load::{GetLoad, Load};
 use super::namespaces::{
     self, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces,
@@ -27,13 +24,16 @@ use super::replication::{
     self, ConfirmSite, GetReplication, ListDifferences, PlanTakeover, Replication, SteerReplication, SteerSite,
 };
 use super::repositories::{self, GetChart, GetDescription, PlanTag, SetDescription, TagImage};
+use super::retention::{
+    self, GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
+};
 use super::running::{ForgetSource, ListSources, Source};
 use super::storage::{GetStorage, Storage};
 use super::stores::{self, GetStores, ListBrokenImages, ReplaceStore, SwitchStore};
 use super::users::{AddUser, ImportUsers, ImportedUsers, ListUsers, RemoveUser, ResetPassword, User, UserCredentials};
 use super::{
-    AuditMark, Backup, CacheStatus, Collect, Collected, Collection, Decided, Deleted, Events, Purged, Seats, Status,
-    Undeleted, Upgrade, Verification, Verify, Why, Workers,
+    AuditMark, Backup, CacheStatus, Collect, Collected, Collection, Decided, Deleted, Events, Membership, Purged,
+    Status, Undeleted, Upgrade, Verification, Verify, Why, Workers,
 };
 use crate::browse::{Image, Images, Order, Repositories};
 use crate::trust::ImageState;
@@ -120,11 +120,11 @@ asks! {
     DeleteRepository => (), changes, [Delete(name)];
     Verify => Verification, changes, [Cluster];
     GetVerification => Verification, reads, [Cluster];
-    RemoveNode => Seats, changes, [Cluster];
-    ReplaceNode => Seats, changes, [Cluster];
-    PromoteNode => Seats, changes, [Cluster];
-    TransferLeader => Seats, changes, [Cluster];
-    SetVoters => Seats, changes, [Cluster];
+    RemoveNode => Membership, changes, [Cluster];
+    ReplaceNode => Membership, changes, [Cluster];
+    PromoteNode => Membership, changes, [Cluster];
+    TransferLeader => Membership, changes, [Cluster];
+    SetVoters => Membership, changes, [Cluster];
     UpgradeCluster => Upgrade, changes, [Cluster];
     GetBackup => Backup, reads, [Cluster];
     GetProxy => CacheStatus, reads, [Audit];
@@ -155,12 +155,12 @@ asks! {
     ReleaseName => u64, changes, [Admin];
     ListAccess => accounts::AccessList, reads, [Own(repository)];
     Rollback => (), changes, [Push(repository)];
-    GetRetention => keeping::Retention, reads, [Login, List];
-    UndoRun => keeping::Undone, changes, [OwnRun(run)];
-    GetUsage => keeping::Usage, reads, [PullAll(path)];
+    GetRetention => retention::Retention, reads, [Login, List];
+    UndoRun => retention::Undone, changes, [OwnRun(run)];
+    GetUsage => retention::Usage, reads, [PullAll(path)];
     PurgeRepository => (), changes, [Admin];
     UndeleteRepository => (), changes, [Delete(name)];
-    ListDeletedRepositories => Vec<keeping::DeletedRepository>, reads, [Login, List];
+    ListDeletedRepositories => Vec<retention::DeletedRepository>, reads, [Login, List];
     ListSources => Vec<Source>, reads, [Audit];
     ForgetSource => (), changes, [Admin];
     GetAdoption => Adoption, reads, [Cluster];

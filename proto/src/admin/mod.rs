@@ -12,7 +12,6 @@ mod events;
 pub mod findings;
 mod fleet;
 mod garbage_collection;
-pub mod keeping;
 pub mod load;
 pub mod namespaces;
 #[cfg(test)]
@@ -26,6 +25,7 @@ mod proxy;
 pub mod purge;
 pub mod replication;
 pub mod repositories;
+pub mod retention;
 pub mod running;
 mod status;
 pub mod storage;
@@ -42,7 +42,7 @@ pub use fleet::Fleet;
 pub use garbage_collection::{Collect, Collected, Collection, Delays, Queue};
 pub use problems::{Problem, Remedy, Severity, Worker, Workers};
 pub use proxy::{CacheStatus, Purged, UpstreamStatus};
-pub use status::{Member, Seats, StateHash, Status};
+pub use status::{Member, Membership, StateHash, Status};
 pub use upgrade::Upgrade;
 pub use verification::{Undeleted, Verification, Verify};
 pub use why::{

@@ -125,7 +125,7 @@ pub struct Member {
 /// Members of the cluster after a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Seats {
+pub struct Membership {
     /// Node IDs of the voters.
     pub voters: Vec<u64>,
     /// Node IDs of the learners.

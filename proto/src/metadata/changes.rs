@@ -215,7 +215,7 @@ changes! {
     MoveCursors(2, Later, AnyNode) => Done;
     MarkAudit(2, Later, AnyNode) => Done;
     SaveReplication(4, Later, AnyNode) => Done;
-    SteerReplication(4, Awaited, AnyNode) => Done;
+    UpdateReplication(4, Awaited, AnyNode) => Done;
     RecordSyncedTags(CONTENT_LEVEL, Later, AnyNode) => Done;
     RemoveTags(4, Later, AnyNode) => Done;
     UndoRun(4, Awaited, AnyNode) => RunUndone;
@@ -231,17 +231,17 @@ changes! {
     PurgeCached(7, Later, AnyNode) => Collected;
     ReportRunning(5, Awaited, AnyNode) => Done;
     Adopt(4, Later, AnyNode) => AdoptOutcome { Adopted, Unsupported };
-    SteerAdoption(4, Later, AnyNode) => Done;
-    HearScanner(4, Later, AnyNode) => Done;
+    UpdateAdoption(4, Later, AnyNode) => Done;
+    RecordScanner(4, Later, AnyNode) => Done;
     RecordScan(4, Awaited, AnyNode) => Done;
     RecordReport(5, Awaited, AnyNode) => Done;
-    NoteBlock(5, Later, AnyNode) => Done;
+    RecordBlock(5, Later, AnyNode) => Done;
 
     SetNamespace(5, Awaited, AnyNode) => Done;
     SetWebhook(5, Awaited, AnyNode) => Done;
-    NoteDeliveries(5, Later, AnyNode) => Done;
+    RecordDeliveries(5, Later, AnyNode) => Done;
     SetDescription(5, Awaited, AnyNode) => Done;
     SetPairing(5, Awaited, AnyNode) => Done;
     ReleaseCopies(5, Later, AnyNode) => Done;
-    SteerStores(5, Later, AnyNode) => Done;
+    UpdateStores(5, Later, AnyNode) => Done;
 }

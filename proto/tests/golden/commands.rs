@@ -196,7 +196,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             next: Some(digest(2)),
             manifests: vec![wire::ForeignLayers { repository_id: id(3), digest: digest(4), layers: vec![digest(5)] }],
         }),
-        Command::SteerReplication(wire::SteerReplication {
+        Command::UpdateReplication(wire::UpdateReplication {
             rule: "west".to_owned(),
             paused: Some(false),
             run: true,
@@ -211,10 +211,10 @@ fn commands() -> Vec<(&'static str, Command)> {
         }),
         Command::UndoRun(wire::UndoRun { run: 2, after: bytes(1, 3) }),
         Command::Adopt(wire::Adopt { items: adopt_items(), session_id: id(1) }),
-        Command::SteerAdoption(wire::SteerAdoption {
-            step: Some(wire::steer_adoption::Step::Report(adoption_report())),
+        Command::UpdateAdoption(wire::UpdateAdoption {
+            step: Some(wire::update_adoption::Step::Report(adoption_report())),
         }),
-        Command::HearScanner(wire::HearScanner { database_wall: 7 }),
+        Command::RecordScanner(wire::RecordScanner { database_wall: 7 }),
         Command::RecordScan(wire::RecordScan {
             repository_id: id(1),
             digest: bytes(2, 33),
@@ -232,7 +232,7 @@ fn commands() -> Vec<(&'static str, Command)> {
                 ..Default::default()
             }),
         }),
-        Command::NoteBlock(wire::NoteBlock {
+        Command::RecordBlock(wire::RecordBlock {
             repository_id: id(1),
             digest: bytes(2, 33),
             reason: "malware".to_owned(),
@@ -268,16 +268,16 @@ fn commands() -> Vec<(&'static str, Command)> {
             expected_id: id(1),
             target: webhook().target,
         }),
-        Command::NoteDeliveries(wire::NoteDeliveries {
+        Command::RecordDeliveries(wire::RecordDeliveries {
             namespace: "pay".to_owned(),
             name: "chat".to_owned(),
             id: id(1),
             cursor: 4,
             deliveries: webhook().deliveries,
         }),
-        Command::SteerStores(wire::SteerStores { step: Some(wire::steer_stores::Step::Report(second_store())) }),
-        Command::SteerStores(wire::SteerStores { step: Some(wire::steer_stores::Step::AskSwitch(2)) }),
-        Command::SteerStores(wire::SteerStores { step: Some(wire::steer_stores::Step::Switched(2)) }),
+        Command::UpdateStores(wire::UpdateStores { step: Some(wire::update_stores::Step::Report(second_store())) }),
+        Command::UpdateStores(wire::UpdateStores { step: Some(wire::update_stores::Step::AskSwitch(2)) }),
+        Command::UpdateStores(wire::UpdateStores { step: Some(wire::update_stores::Step::Switched(2)) }),
         Command::SetPairing(wire::SetPairing {
             pairing: Some(wire::Pairing {
                 id: "west@0123abcd".to_owned(),
@@ -450,26 +450,26 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::SetRefreshToken(_) => "set_refresh_token",
             Command::ForgetLogins(_) => "forget_logins",
             Command::SaveReplication(_) => "save_replication",
-            Command::SteerReplication(_) => "steer_replication",
+            Command::UpdateReplication(_) => "steer_replication",
             Command::RemoveTags(_) => "remove_tags",
             Command::UndoRun(_) => "undo_run",
             Command::Adopt(_) => "adopt",
             Command::SetNamespace(_) => "set_namespace",
             Command::SetWebhook(_) => "set_webhook",
-            Command::NoteDeliveries(_) => "note_deliveries",
+            Command::RecordDeliveries(_) => "note_deliveries",
             Command::SetPairing(_) => "set_pairing",
             Command::ReleaseCopies(_) => "release_copies",
-            Command::SteerStores(steer) => match steer.step {
-                Some(wire::steer_stores::Step::AskSwitch(_)) => "steer_stores_ask_switch",
-                Some(wire::steer_stores::Step::Switched(_)) => "steer_stores_switched",
+            Command::UpdateStores(steer) => match steer.step {
+                Some(wire::update_stores::Step::AskSwitch(_)) => "steer_stores_ask_switch",
+                Some(wire::update_stores::Step::Switched(_)) => "steer_stores_switched",
                 _ => "steer_stores_report",
             },
             Command::SetDescription(_) => "set_description",
-            Command::SteerAdoption(_) => "steer_adoption",
-            Command::HearScanner(_) => "hear_scanner",
+            Command::UpdateAdoption(_) => "steer_adoption",
+            Command::RecordScanner(_) => "hear_scanner",
             Command::RecordScan(_) => "record_scan",
             Command::RecordReport(_) => "record_report",
-            Command::NoteBlock(_) => "note_block",
+            Command::RecordBlock(_) => "note_block",
             Command::RemoveImages(_) => "remove_images",
             Command::TrashRepository(_) => "trash_repository",
             Command::UndeleteRepository(_) => "undelete_repository",
@@ -522,12 +522,12 @@ fn commands_keep_their_bytes() {
         Command::DeleteRepository(wire::DeleteRepository { guard, ..Default::default() }),
     ];
     batches.push(("with_guards", wire::Batch { operations: guarded.map(operation).into() }));
-    use wire::steer_adoption::Step;
+    use wire::update_adoption::Step;
     let steps = [Step::Begin, Step::Repeat, Step::Commit, Step::Cleaned];
-    let steps = steps.map(|step| operation(Command::SteerAdoption(wire::SteerAdoption { step: Some(step(true)) })));
+    let steps = steps.map(|step| operation(Command::UpdateAdoption(wire::UpdateAdoption { step: Some(step(true)) })));
     batches.push(("steps_of_adoption", wire::Batch { operations: steps.into() }));
     let bases = vec![wire::AdoptBase { link: "link".to_owned(), digest: Some(digest(5)) }];
-    let rebase = Command::SteerAdoption(wire::SteerAdoption { step: Some(Step::Rebase(wire::AdoptBases { bases })) });
+    let rebase = Command::UpdateAdoption(wire::UpdateAdoption { step: Some(Step::Rebase(wire::AdoptBases { bases })) });
     batches.push(("rebase_of_adoption", wire::Batch { operations: vec![operation(rebase)] }));
     let with_account = Command::BeginLogin(wire::BeginLogin { account_key: "id/a".to_owned(), ..Default::default() });
     batches.push(("with_account", wire::Batch { operations: vec![operation(with_account)] }));

@@ -229,7 +229,7 @@ fn records_of_what_is_kept_keep_their_bytes() {
     };
     let rules = vec![wire::PolicyRule { tags: list("*"), except: list("latest"), ..Default::default() }];
     check_record("keeping_policy", wire::Policy { keep: Some(keep), admitted: 5, rules, ..policy() });
-    let keeping = wire::Keeping {
+    let retention = wire::RetentionState {
         since_mono: 1,
         uncounted: bytes(2, 3),
         tag_writes: 3,
@@ -240,7 +240,7 @@ fn records_of_what_is_kept_keep_their_bytes() {
         runs: 8,
         ..Default::default()
     };
-    check_record("keeping_cluster", wire::Cluster { keeping: Some(keeping), ..Default::default() });
+    check_record("keeping_cluster", wire::Cluster { retention: Some(retention), ..Default::default() });
     check_record("keeping_repository", wire::Repository { tag_write: 1, ..Default::default() });
     check_record("usage", wire::Usage { bytes: 1, own_bytes: 2, pulled_wall: 3, ..Default::default() });
     check_record("keeping_link", wire::Link { uncounted: 1, held_mono: 2, admitted: true, ..Default::default() });
@@ -292,8 +292,8 @@ fn records_of_level_5_keep_their_bytes() {
         wire::Policy { keep, confirmed: true, retention_version: 2, ..Default::default() },
     );
     let gc = Some(wire::Gc { resumed_mono: 1, tripped_policy: 2, ..Default::default() });
-    let keeping = Some(wire::Keeping { confirmed: true, ..Default::default() });
-    check_record("confirmed_cluster", wire::Cluster { gc, keeping, ..Default::default() });
+    let retention = Some(wire::RetentionState { confirmed: true, ..Default::default() });
+    check_record("confirmed_cluster", wire::Cluster { gc, retention, ..Default::default() });
     check_record("restored_repository", wire::Repository { restored: trashed, ..Default::default() });
     check_record("admitted_list", wire::CondemnedList { admitted: true, ..Default::default() });
     check_record("loose_link", wire::Link { loose: true, ..Default::default() });

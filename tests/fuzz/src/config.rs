@@ -1,6 +1,6 @@
 //! The configuration: never a panic, never a secret in a message, and what is accepted can be written down and read again.
 
-use crate::config::{Config, Inspected, Mistakes, Setting, address, inspect_yaml};
+use crate::config::{Config, Inspected, ConfigErrors, Setting, address, inspect_yaml};
 
 /// The value of every secret of this target.
 const SECRET: &str = "hush-hush";
@@ -41,14 +41,14 @@ fn repeated(variables: &Variables) -> bool {
 }
 
 /// All that an operator sees of a result.
-fn told(result: &Result<Inspected, Mistakes>) -> String {
+fn told(result: &Result<Inspected, ConfigErrors>) -> String {
     match result {
         Ok(inspected) => format!("{inspected}\n{inspected:?}"),
         Err(mistakes) => format!("{mistakes}\n{mistakes:?}"),
     }
 }
 
-fn explained(mistakes: &Mistakes) {
+fn explained(mistakes: &ConfigErrors) {
     assert!(!mistakes.0.is_empty(), "refused without a mistake");
     for mistake in &mistakes.0 {
         assert!(!mistake.problem.is_empty() && !mistake.fix.is_empty(), "{mistake:?}");

@@ -51,7 +51,7 @@ impl Story {
             Form::Tagged => Cause::Retention,
             Form::Untagged => Cause::UntaggedCollection,
         };
-        self.note_removal(number, cause);
+        self.record_removal(number, cause);
     }
 
     /// Counts the images that would have gone no later than the removed one, but for a single reason.

@@ -158,7 +158,7 @@ impl Story {
         if response.status != 202 && response.status != 404 {
             return self.violation("a delete is refused", format!("{image}: {:?}", response.body));
         }
-        self.note_removal(number, cause);
+        self.record_removal(number, cause);
         self.images[number].is_present = cause == Cause::TagDelete;
     }
 
@@ -170,7 +170,7 @@ impl Story {
                 if let Err(refusal) = self.site.operate(&format!("repository delete --yes {DOCS}")).await {
                     return self.violation("a delete is refused", refusal);
                 }
-                self.note_removal(number, Cause::RepositoryDelete);
+                self.record_removal(number, Cause::RepositoryDelete);
                 self.images[number].is_present = false;
             }
             _ => self.push(DOCS, Naming::Build, Usage::Unused).await,

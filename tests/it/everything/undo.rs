@@ -9,7 +9,7 @@ use rand::Rng;
 
 impl Story {
     /// Records that an image or its tag is gone, and decides if and when to undo that.
-    pub fn note_removal(&mut self, number: usize, cause: Cause) {
+    pub fn record_removal(&mut self, number: usize, cause: Cause) {
         self.tell(format!("{cause:?} removed {}", self.images[number]));
         let is_needed = cause == Cause::RepositoryDelete || !self.verdict.is_exercised(Promise::Undoes(cause));
         let is_undone = is_needed || self.random.random_bool(0.5);

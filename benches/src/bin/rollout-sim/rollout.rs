@@ -241,7 +241,7 @@ impl<'a> Rollout<'a> {
             let owner = peer.address;
             let asker = &mut self.machines[receiver];
             let parent = asker.may_ask(self.numbers[&parent], self.now).then_some(parent);
-            asker.fetches.entry(block).and_modify(|fetch| fetch.search.note_referral(owner, parent));
+            asker.fetches.entry(block).and_modify(|fetch| fetch.search.record_referral(owner, parent));
             self.ask_next_source(receiver, block);
             return false;
         }
@@ -280,7 +280,7 @@ impl<'a> Rollout<'a> {
         machine.congestion.measure(Sample { latency: self.now - fetch.began, transfer });
         machine.congestion.end(self.now);
 
-        machine.avoided_peers.entry(sender).and_modify(avoidance::Avoidance::note_success);
+        machine.avoided_peers.entry(sender).and_modify(avoidance::Avoidance::record_success);
         for overtaken in fetch.search.overtaken_by(winner) {
             machine.avoided_peers.entry(self.numbers[&overtaken]).or_default().begin(avoidance::SHORT, self.now);
         }

@@ -3,7 +3,7 @@
 use crate::{Node, output, prepare};
 use clap::Subcommand;
 use flotilla_proto::admin::{
-    Seats, Upgrade,
+    Membership, Upgrade,
     ask::{SetVoters, UpgradeCluster},
 };
 
@@ -33,7 +33,7 @@ pub(crate) async fn run(at: &Node, command: Cluster) -> anyhow::Result<()> {
     }
 }
 
-fn voters(seats: &Seats) -> anyhow::Result<()> {
+fn voters(seats: &Membership) -> anyhow::Result<()> {
     let has = seats.voters.len();
     // Learners become voters by themselves.
     let advice = match (seats.wanted as usize).saturating_sub(has + seats.learners.len()) {

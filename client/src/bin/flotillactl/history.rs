@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use flotilla_client::admin;
 use flotilla_proto::{
-    admin::{ask::Inspect, keeping},
+    admin::{ask::Inspect, retention},
     browse::{Former, Stamp},
     oci::{DigestPrefix, ImageName, Selector},
     trust::ImageState,
@@ -93,7 +93,7 @@ pub(crate) async fn rollback(node: &Node, Rollback { image, to, check }: Rollbac
     })?;
     let (from, to) = (all[0].digest.clone(), target.digest.clone());
     check.run(&asked, &format!("{}@{to}", image.repository), &image.to_string()).await?;
-    let moved = keeping::Rollback { repository: image.repository.to_string(), tag, from, to };
+    let moved = retention::Rollback { repository: image.repository.to_string(), tag, from, to };
     asked.ask(moved.clone()).await?;
     node.show(&moved, |moved| {
         output::line(&format!("{image} points to {} again, in place of {}", short(&moved.to), short(&moved.from)))

@@ -3,7 +3,7 @@
 use crate::{Node, output, status};
 use clap::Subcommand;
 use flotilla_proto::admin::{
-    Seats,
+    Membership,
     ask::{GetStatus, PromoteNode, RemoveNode, ReplaceNode, TransferLeader},
 };
 
@@ -69,7 +69,7 @@ pub(crate) async fn members(at: &Node, command: Members) -> anyhow::Result<()> {
     }
 }
 
-fn voters(seats: &Seats) -> String {
+fn voters(seats: &Membership) -> String {
     let voters: Vec<String> = seats.voters.iter().map(u64::to_string).collect();
     format!("voters: {}", voters.join(", "))
 }

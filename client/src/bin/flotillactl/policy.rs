@@ -7,9 +7,9 @@ use crate::{
 use anyhow::Context as _;
 use clap::Subcommand;
 use flotilla_client::text;
-use flotilla_proto::admin::access::{ApplyPolicy, GetPolicy, Mistake, POLICY_BYTES_MAX, Plan, PlanPolicy};
-use flotilla_proto::admin::keeping::{Removal, Removals};
+use flotilla_proto::admin::access::{ApplyPolicy, GetPolicy, POLICY_BYTES_MAX, Plan, PlanPolicy, ValidationError};
 use flotilla_proto::admin::namespaces::of_document;
+use flotilla_proto::admin::retention::{Removal, Removals};
 use flotilla_proto::trust::Blocks;
 use std::{
     io::{self, Write as _},
@@ -80,7 +80,7 @@ pub(crate) fn conclude(node: &Node, plan: &Plan, file: &Path, applies: bool, fir
 }
 
 pub(crate) fn print_mistakes(plan: &Plan) {
-    for Mistake { place, problem, fix } in &plan.mistakes {
+    for ValidationError { place, problem, fix } in &plan.mistakes {
         let _ = writeln!(
             io::stderr(),
             "{}: {}\n    fix: {}",

@@ -11,8 +11,8 @@ use clap::Subcommand;
 use flotilla_client::admin;
 use flotilla_proto::{
     admin::ask::{DeleteRepository, ListImages},
-    admin::keeping::{DeletedRepository, ListDeletedRepositories, PurgeRepository, UndeleteRepository},
     admin::repositories::{GetDescription, SetDescription},
+    admin::retention::{DeletedRepository, ListDeletedRepositories, PurgeRepository, UndeleteRepository},
     browse,
     oci::{ImageName, RepositoryName},
 };

@@ -5,7 +5,7 @@ use crate::{
     output::{self, Table, ago, count, left, line},
 };
 use clap::Subcommand;
-use flotilla_proto::admin::keeping::{self, GetRetention, Run, UndoRun, Undone};
+use flotilla_proto::admin::retention::{self, GetRetention, Run, UndoRun, Undone};
 use std::process::ExitCode;
 
 #[derive(Subcommand)]
@@ -50,7 +50,7 @@ pub(crate) async fn run(node: &Node, command: Retention) -> anyhow::Result<ExitC
     Ok(ExitCode::FAILURE)
 }
 
-fn status(keeping::Retention { rules, waits, runs }: &keeping::Retention) -> anyhow::Result<()> {
+fn status(retention::Retention { rules, waits, runs }: &retention::Retention) -> anyhow::Result<()> {
     line(&match (rules, waits) {
         (0, _) => "the policy has no retention rules".to_owned(),
         (_, Some(reason)) => reason.clone(),

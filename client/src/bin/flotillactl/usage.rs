@@ -8,7 +8,7 @@ use crate::{
 use clap::Args;
 use flotilla_proto::{
     admin::{
-        keeping::{GetUsage, Usage, Used},
+        retention::{GetUsage, Usage, Used},
         storage::GetStorage,
     },
     browse::Time,

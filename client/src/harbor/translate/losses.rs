@@ -10,13 +10,13 @@ const SYSTEM: &str = "(system)";
 /// Harbor's API.
 pub fn note_losses(harbor: &Settings, report: &mut Report) {
     let replication = "replication rules; write new ones (docs/replication.md)";
-    note_all(report, harbor.replication_rules.as_deref(), SYSTEM, "replication rules", replication);
-    note_all(report, harbor.labels.as_deref(), SYSTEM, "labels", "labels");
+    record_all(report, harbor.replication_rules.as_deref(), SYSTEM, "replication rules", replication);
+    record_all(report, harbor.labels.as_deref(), SYSTEM, "labels", "labels");
 
     for project in &harbor.projects {
         let name = &project.name;
-        note_all(report, project.details.labels.as_deref(), name, "labels", "labels");
-        note_all(report, project.details.preheat_rules.as_deref(), name, "preheat rules", "P2P preheat rules");
+        record_all(report, project.details.labels.as_deref(), name, "labels", "labels");
+        record_all(report, project.details.preheat_rules.as_deref(), name, "preheat rules", "P2P preheat rules");
         if project.switch("auto_scan") == Some(true) {
             report.loss(name, "scans on push, until you start a scanner (docs/trust.md)");
         }
@@ -33,7 +33,7 @@ pub fn note_losses(harbor: &Settings, report: &mut Report) {
 }
 
 /// `items` is `None` if they could not be read. `place` is their project.
-fn note_all(report: &mut Report, items: Option<&[Named]>, place: &str, kind: &str, loss: &str) {
+fn record_all(report: &mut Report, items: Option<&[Named]>, place: &str, kind: &str, loss: &str) {
     let Some(items) = items else {
         return report.warn(
             place,

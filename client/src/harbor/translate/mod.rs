@@ -2,10 +2,10 @@
 //!
 //! Where the two differ, the translation gives fewer rights and keeps more images, and says so in its [`Report`].
 
-mod keeping;
 mod losses;
 mod patterns;
 mod people;
+mod retention;
 mod robots;
 mod trust;
 mod webhooks;
@@ -59,9 +59,9 @@ pub struct Namespace {
 pub struct Document {
     rules: Vec<AccessRule>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    immutable: Vec<keeping::TagSet>,
+    immutable: Vec<retention::TagSet>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    retention: Vec<keeping::RetentionRule>,
+    retention: Vec<retention::RetentionRule>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     trust: Vec<trust::Rule>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -93,7 +93,7 @@ pub struct Extras {
     pub free: Option<u64>,
     /// Rules that match more tags than Harbor's. They wait for the end of the copy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub immutable: Vec<keeping::TagSet>,
+    pub immutable: Vec<retention::TagSet>,
     /// One for each target of an enabled Harbor webhook, if it can be translated.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub webhooks: Vec<Webhook>,
@@ -131,8 +131,8 @@ pub fn project(harbor: &Settings, project: &Project, people: &People<'_>, now: u
     if project.is_proxy() {
         report.note(&project.name, "The cache starts empty, and proxy.ttl and proxy.size replace the retention and the quota of a proxy project");
     } else {
-        let immutable = keeping::immutable(project, report);
-        document.retention = keeping::retention(harbor, project, &immutable, report);
+        let immutable = retention::immutable(project, report);
+        document.retention = retention::retention(harbor, project, &immutable, report);
         document.immutable = immutable.exact;
         extras.immutable = immutable.widened;
         (extras.quota, extras.free) = quota(harbor, project, report).unzip();

@@ -1,10 +1,10 @@
 //! Effective values for `config check`. The loader records each value that it returns, so the output matches the configuration.
 
 use super::{
+    error::masked,
     inspect::{Setting, Source},
     key::{first, is_below},
     load::Loader,
-    mistake::masked,
     sections::stateless::OWN_SECTIONS,
     value,
 };

@@ -2,10 +2,10 @@
 
 use super::{
     Config, address, effective,
+    error::{ConfigError, ConfigErrors, Notice, Typo, shown},
     inspect::{Inspected, Setting},
     key::{self, Rule, is_below, join},
     kind::{Kind, Wrong, is_odd_duration},
-    mistake::{Mistake, Mistakes, Notice, Typo, shown},
     overrides,
     sections::stateless,
     value,
@@ -62,12 +62,15 @@ pub struct Loaded {
 
 /// Loads a configuration file and applies the `REGISTRY_*` variables of `env`. The file is the one in
 /// `REGISTRY_CONFIGURATION_PATH`, else `file`, else the first of [`DEFAULT_FILES`] that exists.
-pub fn load(file: Option<&Path>, env: impl IntoIterator<Item = (String, String)>) -> Result<Loaded, Mistakes> {
+pub fn load(file: Option<&Path>, env: impl IntoIterator<Item = (String, String)>) -> Result<Loaded, ConfigErrors> {
     inspect(file, env).map(|inspected| inspected.loaded)
 }
 
 /// Like [`load`], with the source of every value.
-pub fn inspect(file: Option<&Path>, env: impl IntoIterator<Item = (String, String)>) -> Result<Inspected, Mistakes> {
+pub fn inspect(
+    file: Option<&Path>,
+    env: impl IntoIterator<Item = (String, String)>,
+) -> Result<Inspected, ConfigErrors> {
     inspect_among(file, env, &DEFAULT_FILES)
 }
 
@@ -75,14 +78,14 @@ pub(super) fn inspect_among(
     file: Option<&Path>,
     env: impl IntoIterator<Item = (String, String)>,
     defaults: &[&str],
-) -> Result<Inspected, Mistakes> {
+) -> Result<Inspected, ConfigErrors> {
     let env: Vec<(String, String)> = env.into_iter().collect();
     let named = env.iter().find(|(name, value)| name == "REGISTRY_CONFIGURATION_PATH" && !value.is_empty());
     let file = named.map(|(_, path)| PathBuf::from(path)).or_else(|| file.map(Path::to_owned));
     let file = file.or_else(|| defaults.iter().map(PathBuf::from).find(|path| path.exists()));
     let unusable = |path: &Path, problem: String, fix: &str| {
         let (value, fix) = (Some(path.display().to_string()), fix.to_owned());
-        Mistakes(vec![Mistake { key: "configuration file".to_owned(), value, problem, fix }])
+        ConfigErrors(vec![ConfigError { key: "configuration file".to_owned(), value, problem, fix }])
     };
     let text = match &file {
         Some(path) => text::read(path, text::FILE_BYTES_MAX)
@@ -104,15 +107,15 @@ pub(super) fn inspect_among(
 }
 
 /// Like [`load`], from YAML text.
-pub fn from_yaml(text: &str, env: impl IntoIterator<Item = (String, String)>) -> Result<Loaded, Mistakes> {
+pub fn from_yaml(text: &str, env: impl IntoIterator<Item = (String, String)>) -> Result<Loaded, ConfigErrors> {
     inspect_yaml(text, env).map(|inspected| inspected.loaded)
 }
 
 /// Like [`inspect`], from YAML text.
-pub fn inspect_yaml(text: &str, env: impl IntoIterator<Item = (String, String)>) -> Result<Inspected, Mistakes> {
+pub fn inspect_yaml(text: &str, env: impl IntoIterator<Item = (String, String)>) -> Result<Inspected, ConfigErrors> {
     let document = value::document(text).map_err(|error| {
         let (key, fix) = ("configuration".to_owned(), YamlFix::for_syntax_error(text, &error).advice().to_owned());
-        Mistakes(vec![Mistake { key, value: None, problem: error.to_string(), fix }])
+        ConfigErrors(vec![ConfigError { key, value: None, problem: error.to_string(), fix }])
     })?;
     from_document(document, env)
 }
@@ -120,7 +123,7 @@ pub fn inspect_yaml(text: &str, env: impl IntoIterator<Item = (String, String)>)
 fn from_document(
     document: value::Document,
     env: impl IntoIterator<Item = (String, String)>,
-) -> Result<Inspected, Mistakes> {
+) -> Result<Inspected, ConfigErrors> {
     let value::Document { value: mut tree, repeated, more } = document;
     let mut applied = overrides::apply(&mut tree, env);
     let is_of_source =
@@ -128,7 +131,7 @@ fn from_document(
     for key in repeated.iter().filter(is_of_source).cloned() {
         let (problem, fix) =
             ("this key is there more than once".to_owned(), "join the two; `[a, b]` allows either value".to_owned());
-        applied.mistakes.push(Mistake { key, value: None, problem, fix });
+        applied.mistakes.push(ConfigError { key, value: None, problem, fix });
     }
     applied.notices.extend(repeated.into_iter().map(Notice::repeated));
     if more {
@@ -158,7 +161,7 @@ fn from_document(
     let settings: Vec<Setting> = loader.settings();
     let (mistakes, notices) = (loader.mistakes.into_inner(), loader.notices.into_inner());
     if !mistakes.is_empty() {
-        return Err(Mistakes(mistakes));
+        return Err(ConfigErrors(mistakes));
     }
     Ok(Inspected { loaded: Loaded { config, notices }, settings, file: None })
 }
@@ -167,7 +170,7 @@ fn from_document(
 pub(super) struct Loader {
     tree: Value,
     pub(super) origins: Vec<(String, String, String)>,
-    mistakes: RefCell<Vec<Mistake>>,
+    mistakes: RefCell<Vec<ConfigError>>,
     notices: RefCell<Vec<Notice>>,
     pub(super) asked: RefCell<BTreeSet<&'static str>>,
     pub(super) used: RefCell<BTreeMap<&'static str, effective::Used>>,
@@ -211,7 +214,7 @@ impl Loader {
         }
         for mistake in inner.mistakes.into_inner() {
             let fix = mistake.fix.replace(&format!("`{section}"), &format!("`{path}"));
-            self.mistakes.borrow_mut().push(Mistake { key: moved(&mistake.key), fix, ..mistake });
+            self.mistakes.borrow_mut().push(ConfigError { key: moved(&mistake.key), fix, ..mistake });
         }
         Some(value)
     }
@@ -270,7 +273,7 @@ impl Loader {
         let value = self.get(path).map(|value| shown(path, value));
         let mut problem = problem.into();
         problem.push_str(&self.origin(path));
-        self.mistakes.borrow_mut().push(Mistake { key: path.to_owned(), value, problem, fix: fix.into() });
+        self.mistakes.borrow_mut().push(ConfigError { key: path.to_owned(), value, problem, fix: fix.into() });
     }
 
     /// Reports a setting that has no effect for this reason.

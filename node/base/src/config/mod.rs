@@ -7,11 +7,11 @@ pub mod address;
 pub mod authority;
 mod docs;
 mod effective;
+mod error;
 mod inspect;
 mod key;
 mod kind;
 mod load;
-mod mistake;
 mod network;
 mod overrides;
 mod permissions;
@@ -29,10 +29,10 @@ mod value;
 mod yaml;
 
 pub use docs::manual;
+pub use error::{ConfigError, ConfigErrors, Notice};
 pub use inspect::{Inspected, Setting, Source};
 pub use kind::size;
 pub use load::{DEFAULT_FILES, Loaded, from_yaml, inspect, inspect_yaml, load};
-pub use mistake::{Mistake, Mistakes, Notice};
 pub use network::Network;
 pub use reload::{Reloadable, Reloaded};
 pub use sections::{
@@ -52,9 +52,9 @@ pub use sections::{
     notifications::{Endpoint, Events, Notifications},
     oidc::Oidc,
     pages::Pages,
-    people::Secret,
     proxy::{DOCKER_HUB, Login, Proxy, Upstream},
     replication::ReplicationRule,
+    sso::Secret,
     stateless::Stateless,
     storage::{ByteCount, Driver, Filesystem, Merging, S3, Storage},
     tls::{ClientCertificates, HttpTls, LetsEncrypt, ServerCertificate, TlsVersion},
@@ -139,7 +139,7 @@ pub struct Config {
 impl Config {
     /// True if there is any source of users.
     pub fn has_users(&self) -> bool {
-        self.has_people() || self.token.is_some() || !self.workloads.is_empty()
+        self.has_sso() || self.token.is_some() || !self.workloads.is_empty()
     }
 
     /// True if users have no access until a policy gives it. Without `access.rules`, only a password file that is the sole source
@@ -149,7 +149,7 @@ impl Config {
     }
 
     /// True if anybody can sign in on the web page.
-    pub fn has_people(&self) -> bool {
+    pub fn has_sso(&self) -> bool {
         self.local_users.enabled || self.htpasswd.is_some() || self.ldap.is_some() || self.oidc.is_some()
     }
 }

@@ -2,8 +2,8 @@
 //! are YAML, list elements are selected by index, and missing sections are created.
 
 use super::{
+    error::{ConfigError, Notice, shown},
     key::{is_section, join},
-    mistake::{Mistake, Notice, shown},
     sections::storage::GENERAL_KEYS,
     size::DEPTH_MAX,
     value,
@@ -20,7 +20,7 @@ pub(super) struct Applied {
     /// Path of the key, name of the variable, and its value as text.
     pub(super) origins: Vec<(String, String, String)>,
     pub(super) notices: Vec<Notice>,
-    pub(super) mistakes: Vec<Mistake>,
+    pub(super) mistakes: Vec<ConfigError>,
 }
 
 /// Applies the variables whose names begin with `REGISTRY_`.
@@ -72,7 +72,7 @@ pub(super) fn apply(tree: &mut Value, env: impl IntoIterator<Item = (String, Str
                 }
                 applied.origins.push((path, name, text));
             }
-            Err(Misplaced::Element) => applied.mistakes.push(Mistake {
+            Err(Misplaced::Element) => applied.mistakes.push(ConfigError {
                 // Masked by the whole name: `path` ends at the list, so it does not show if the value is a secret.
                 value: Some(shown(&words.join("."), &new)),
                 key: name,

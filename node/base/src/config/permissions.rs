@@ -16,7 +16,7 @@ impl Config {
         let provider = self.oidc.iter().map(|oidc| format!("every user of {}", oidc.source.issuer));
         let local = self.local_users.enabled.then(|| "every local user".to_owned());
         let users: Vec<String> = local.into_iter().chain(file).chain(directory).chain(provider).collect();
-        let users = self.has_people().then(|| words(&users.iter().map(String::as_str).collect::<Vec<_>>()));
+        let users = self.has_sso().then(|| words(&users.iter().map(String::as_str).collect::<Vec<_>>()));
         let mut parts = match (&self.access.rules, users) {
             (Some(rules), users) => self.by_rules(rules, users, &rights),
             (None, Some(_)) if self.users_need_rules() => {

@@ -1,6 +1,6 @@
 //! Takes the sections that can change while a node runs from a new text of its configuration file.
 
-use super::{Config, Fingerprints, Inspected, Notice, inspect_yaml, mistake::Typo, shared::is_in};
+use super::{Config, Fingerprints, Inspected, Notice, error::Typo, inspect_yaml, shared::is_in};
 
 use std::{collections::BTreeSet, path::PathBuf};
 

@@ -1,10 +1,10 @@
 //! Fingerprints of the settings that must be the same on all nodes of a cluster. Nodes exchange them, so no secret goes into them.
 
 use super::{
+    error::masked,
     key::{self, Rule, is_below},
     kind::Kind as _,
     load::Loader,
-    mistake::masked,
     value::is_go_duration,
 };
 use serde_json::Value;

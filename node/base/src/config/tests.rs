@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 const FILE: &str = "version: 0.1\nlog: {fields: {service: registry}}\nstorage:\n  cache: {blobdescriptor: inmemory}\n  filesystem: {rootdirectory: /data}\nhttp:\n  addr: :5000\n  headers: {X-Content-Type-Options: [nosniff]}\nhealth:\n  storagedriver: {enabled: true, interval: 10s, threshold: 3}\n";
 
-fn loaded(text: &str, env: &[(&str, &str)]) -> Result<Loaded, Mistakes> {
+fn loaded(text: &str, env: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
     from_yaml(text, env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())))
 }
 

@@ -3,9 +3,9 @@
 
 use super::{
     Config,
+    error::{Notice, Typo},
     key::{self, Rule, is_below, join},
     load::Loader,
-    mistake::{Notice, Typo},
 };
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;

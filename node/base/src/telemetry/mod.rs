@@ -36,7 +36,7 @@ const QUIET: &str = "openraft=warn,raft_log=warn,h2=warn,hyper=warn,hyper_util=w
                      opentelemetry_sdk=warn,opentelemetry-otlp=warn,object_store=warn,\
                      chunked_wal=warn,openraft::core::heartbeat=error";
 /// Target of the lines about who may do what, which are logged at every level.
-pub const DOORS: &str = "permissions";
+pub const PERMISSIONS_TARGET: &str = "permissions";
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// Flushes logs and spans when dropped; keep it until the process ends. Drop it outside of asynchronous code: it blocks
@@ -65,7 +65,8 @@ impl Drop for Telemetry {
 pub fn init(log: &Log, node: &str) -> anyhow::Result<Telemetry> {
     let writer = LogWriter::start(std::io::stderr()).context("cannot start the log thread")?;
     let quiet = if matches!(log.level, Level::Error | Level::Trace) { String::new() } else { format!(",{QUIET}") };
-    let logged: Targets = format!("{}{quiet},{DOORS}=info", log.level.name()).parse().context("log.level")?;
+    let logged: Targets =
+        format!("{}{quiet},{PERMISSIONS_TARGET}=info", log.level.name()).parse().context("log.level")?;
     let logged = logged.with_target(spans::TARGET, LevelFilter::OFF);
     let lines = tracing_subscriber::fmt::layer().with_writer(fields::Labelled::new(writer.clone(), log));
     let lines = match log.formatter {

@@ -39,16 +39,16 @@ pub(super) enum Room {
 }
 
 impl Room {
-    pub(super) fn find(hot: &BlobCache, segment: &wire::Segment, id: Id, length: u64, need: Need) -> Option<Self> {
+    pub(super) fn find(cache: &BlobCache, segment: &wire::Segment, id: Id, length: u64, need: Need) -> Option<Self> {
         if segment.length <= SMALL_MAX {
-            return hot.fits_in_memory(length).then_some(Self::Small);
+            return cache.fits_in_memory(length).then_some(Self::Small);
         }
-        hot.folder.reserve(id, length, need).map(Self::File).or_else(|| Pass::take_spare(length).map(Self::Passing))
+        cache.folder.reserve(id, length, need).map(Self::File).or_else(|| Pass::take_spare(length).map(Self::Passing))
     }
 }
 
 pub(super) struct Fetch {
-    hot: Arc<BlobCache>,
+    cache: Arc<BlobCache>,
     segment: wire::Segment,
     /// Whole blocks of the object.
     range: Range<u64>,
@@ -66,17 +66,17 @@ pub(super) struct Fetch {
 impl Fetch {
     /// A fetch that begins at the offset `start`, still without blocks. `None` if it would only read ahead, and memory is scarce.
     pub(super) fn new(
-        hot: &Arc<BlobCache>,
+        cache: &Arc<BlobCache>,
         segment: &wire::Segment,
         start: u64,
         need: Need,
         admitted: Admitted,
     ) -> Option<Self> {
-        let are_plenty = hot.fetches.available_permits() > TURNS / 2;
-        let turn = if are_plenty { hot.fetches.clone().try_acquire_owned().ok() } else { None };
+        let are_plenty = cache.fetches.available_permits() > TURNS / 2;
+        let turn = if are_plenty { cache.fetches.clone().try_acquire_owned().ok() } else { None };
         let charge = if turn.is_none() { Pass::take_spare(FETCH_BYTES) } else { None };
         (turn.is_some() || charge.is_some() || need == Need::Now).then(|| Self {
-            hot: hot.clone(),
+            cache: cache.clone(),
             segment: segment.clone(),
             range: start..start,
             blocks: VecDeque::new(),
@@ -100,7 +100,7 @@ impl Fetch {
     }
 
     pub(super) fn start(mut self, source: Source) {
-        let lifecycle = self.hot.lifecycle.clone();
+        let lifecycle = self.cache.lifecycle.clone();
         let stopping = lifecycle.stopping().clone();
         let work = async move {
             if let Some(Err(failure)) = stopping.run_until_cancelled(self.run(&source)).await {
@@ -112,7 +112,7 @@ impl Fetch {
 
     async fn run(&mut self, source: &Source) -> Result<(), Failure> {
         if self.turn.is_none() && self.charge.is_none() {
-            let turn = timeout(TURN_WAIT_MAX, self.hot.fetches.clone().acquire_owned()).await;
+            let turn = timeout(TURN_WAIT_MAX, self.cache.fetches.clone().acquire_owned()).await;
             self.turn = Some(turn.ok().and_then(Result::ok).ok_or(Failure::Other)?);
         }
         self.check_wanted()?;
@@ -141,7 +141,7 @@ impl Fetch {
             if let Room::Passing(_) = room {
                 // The blocks before this one may have evicted others in the meantime.
                 let id = source.id(&self.segment, rest.start / BLOCK);
-                room = self.hot.folder.reserve(id, length as u64, Need::Now).map_or(room, Room::File);
+                room = self.cache.folder.reserve(id, length as u64, Need::Now).map_or(room, Room::File);
             }
             rest.start += length as u64;
             self.deliver(room, &mut buffer).await?;
@@ -155,7 +155,7 @@ impl Fetch {
     async fn deliver(&mut self, room: Room, buffer: &mut Vec<u8>) -> Result<(), Failure> {
         if let Some(block) = self.blocks.front().and_then(Weak::upgrade) {
             match room {
-                Room::Small => self.hot.settle(&block, Ok(Content::Small(pieces::copy_for_sending(buffer)))),
+                Room::Small => self.cache.settle(&block, Ok(Content::Small(pieces::copy_for_sending(buffer)))),
                 Room::Passing(charge) => self.pass_on(&block, charge, buffer),
                 Room::File(file) => self.write_or_pass_on(block, file, buffer).await?,
             }
@@ -168,21 +168,21 @@ impl Fetch {
 
     /// Keeps a block in memory, only until its readers have sent it.
     fn pass_on(&self, block: &Arc<Block>, charge: Charge, bytes: &[u8]) {
-        self.hot.settle(block, Ok(Content::Passing(charge.attach(pieces::copy_for_sending(bytes)))));
+        self.cache.settle(block, Ok(Content::Passing(charge.attach(pieces::copy_for_sending(bytes)))));
     }
 
     /// Leaves the block out of the cache if the disk lags. Only without memory for that does it wait for the disk.
     async fn write_or_pass_on(&self, block: Arc<Block>, file: CacheFile, buffer: &mut Vec<u8>) -> Result<(), Failure> {
-        let slot = if let Some(slot) = self.hot.writes.slot_unless_lagging().await {
+        let slot = if let Some(slot) = self.cache.writes.slot_unless_lagging().await {
             slot
         } else if let Some(charge) = self.pass.upgrade().and_then(|pass| pass.try_take_spare(block.length)) {
             self.pass_on(&block, charge, buffer);
             return Ok(());
         } else {
-            self.hot.writes.slot().await.ok_or(Failure::Other)?
+            self.cache.writes.slot().await.ok_or(Failure::Other)?
         };
 
-        self.hot.write_behind(block, file, std::mem::take(buffer), move |_| drop(slot));
+        self.cache.write_behind(block, file, std::mem::take(buffer), move |_| drop(slot));
         Ok(())
     }
 
@@ -192,7 +192,7 @@ impl Fetch {
 
     fn fail(&mut self, failure: &Failure) {
         for block in self.blocks.drain(..).filter_map(|block| block.upgrade()) {
-            self.hot.settle(&block, Err(failure.clone()));
+            self.cache.settle(&block, Err(failure.clone()));
         }
     }
 }

@@ -128,7 +128,7 @@ impl BlobCache {
             index.lock().insert(block.id, Arc::downgrade(&block));
             disk.restore(block.id, block.length + OVERHEAD, block);
         }
-        let hot = Arc::new(Self {
+        let cache = Arc::new(Self {
             config,
             index,
             memory: Mutex::new(Ranking::new(config.memory.0)),
@@ -143,8 +143,8 @@ impl BlobCache {
             metrics,
             lifecycle: lifecycle.clone(),
         });
-        lifecycle.spawn(hot.clone().follow_free_space());
-        Ok(hot)
+        lifecycle.spawn(cache.clone().follow_free_space());
+        Ok(cache)
     }
 
     async fn follow_free_space(self: Arc<Self>) {

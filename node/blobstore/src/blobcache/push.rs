@@ -20,7 +20,7 @@ use tokio::sync::OwnedSemaphorePermit;
 pub(super) const BLOCKS_MAX: usize = 8;
 
 pub struct Copier {
-    hot: Arc<BlobCache>,
+    cache: Arc<BlobCache>,
     key: Key,
     length: u64,
     /// Bytes beyond this length are not copied.
@@ -31,10 +31,10 @@ pub struct Copier {
 
 impl Copier {
     /// Copies up to `wanted_bytes` from the start of the object.
-    pub fn new(hot: Arc<BlobCache>, key: &Key, wanted_bytes: u64) -> Self {
+    pub fn new(cache: Arc<BlobCache>, key: &Key, wanted_bytes: u64) -> Self {
         // The end of a longer object would evict its start.
-        let length_max = SMALL_MAX.max(hot.folder.capacity() / 2).min(wanted_bytes);
-        Self { hot, key: key.clone(), length: 0, length_max, block: None }
+        let length_max = SMALL_MAX.max(cache.folder.capacity() / 2).min(wanted_bytes);
+        Self { cache, key: key.clone(), length: 0, length_max, block: None }
     }
 
     pub fn add(&mut self, bytes: &[u8]) {
@@ -42,7 +42,7 @@ impl Copier {
             if self.length + part.len() as u64 > self.length_max {
                 self.block = None;
             } else if self.length.is_multiple_of(BLOCK) {
-                let permit = self.hot.pushed_blocks.clone().try_acquire_owned().ok();
+                let permit = self.cache.pushed_blocks.clone().try_acquire_owned().ok();
                 self.block = permit.map(|permit| (self.empty_buffer(), permit));
             }
             if let Some((buffer, _)) = &mut self.block {
@@ -61,7 +61,7 @@ impl Copier {
     }
 
     fn empty_buffer(&self) -> Vec<u8> {
-        let mut buffer = self.hot.push_buffers.lock().pop().unwrap_or_default();
+        let mut buffer = self.cache.push_buffers.lock().pop().unwrap_or_default();
         buffer.reserve_exact(BLOCK as usize);
         buffer
     }
@@ -71,27 +71,27 @@ impl Copier {
         let id = Id::of_checked(self.key.as_str(), (self.length - 1) / BLOCK);
         let length = buffer.len() as u64;
 
-        let hot = self.hot.clone();
+        let cache = self.cache.clone();
         let release = move |mut buffer: Vec<u8>| {
             buffer.clear();
-            hot.push_buffers.lock().push(buffer);
+            cache.push_buffers.lock().push(buffer);
             drop(permit);
         };
 
         let is_small = self.length <= SMALL_MAX;
-        if is_small && self.hot.fits_in_memory(length) {
+        if is_small && self.cache.fits_in_memory(length) {
             let content = Content::Small(pieces::copy_for_sending(&buffer));
-            self.hot.settle(&self.list_block(id, length), Ok(content));
+            self.cache.settle(&self.list_block(id, length), Ok(content));
             release(buffer);
-        } else if !is_small && let Some(file) = self.hot.folder.reserve(id, length, Need::Later) {
-            self.hot.write_behind(self.list_block(id, length), file, buffer, release);
+        } else if !is_small && let Some(file) = self.cache.folder.reserve(id, length, Need::Later) {
+            self.cache.write_behind(self.list_block(id, length), file, buffer, release);
         }
     }
 
     /// A new block that readers can find.
     fn list_block(&self, id: Id, length: u64) -> Arc<Block> {
-        let block = Block::new(id, length, &self.hot.index);
-        self.hot.index.lock().insert(id, Arc::downgrade(&block));
+        let block = Block::new(id, length, &self.cache.index);
+        self.cache.index.lock().insert(id, Arc::downgrade(&block));
         block
     }
 }

@@ -35,7 +35,7 @@ const PART_BLOCKS_MAX: u64 = 8;
 const REFILL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub struct Reader {
-    hot: Arc<BlobCache>,
+    cache: Arc<BlobCache>,
     source: Source,
     segments: Arc<[wire::Segment]>,
     /// The rest of the range in which the window ends. Its offsets count from the start of the segment with this index.
@@ -58,19 +58,19 @@ struct Wanted {
 
 impl Reader {
     pub fn new(
-        hot: Arc<BlobCache>,
+        cache: Arc<BlobCache>,
         store: Arc<dyn BlobStore>,
         segments: Arc<[wire::Segment]>,
         ranges: VecDeque<Range<u64>>,
     ) -> Self {
         let bytes: u64 = ranges.iter().map(|range| range.end - range.start).sum();
         let part_blocks = bytes.div_ceil(PARTS_MAX * BLOCK).clamp(PART_BLOCKS_MIN, PART_BLOCKS_MAX);
-        Self { parts: PARTS_MIN, part_blocks, ..Self::with_source(hot, Source::Store(store), segments, ranges) }
+        Self { parts: PARTS_MIN, part_blocks, ..Self::with_source(cache, Source::Store(store), segments, ranges) }
     }
 
     /// A reader that gets missing blocks from other servers. The cache treats the blob as one object, whose key is `blob_id`.
     pub fn of_remote(
-        hot: Arc<BlobCache>,
+        cache: Arc<BlobCache>,
         remote: Arc<dyn RemoteBlocks>,
         blob_id: &str,
         size: u64,
@@ -80,19 +80,19 @@ impl Reader {
         // Each block is a part, because each may come from another server.
         Self {
             parts: remote.read_ahead_max(),
-            ..Self::with_source(hot, Source::Remote(remote), segments, [range].into())
+            ..Self::with_source(cache, Source::Remote(remote), segments, [range].into())
         }
     }
 
     /// A reader whose window has a single block.
     fn with_source(
-        hot: Arc<BlobCache>,
+        cache: Arc<BlobCache>,
         source: Source,
         segments: Arc<[wire::Segment]>,
         ranges: VecDeque<Range<u64>>,
     ) -> Self {
         Self {
-            hot,
+            cache,
             source,
             segments,
             unplanned: 0..0,
@@ -127,15 +127,15 @@ impl Reader {
         }
 
         let Some(next) = self.window.front_mut() else {
-            self.hot.metrics.count("bypass");
+            self.cache.metrics.count("bypass");
             return Ok(false);
         };
         let Err(failure) = next.block.wait().await else {
-            self.hot.keep(&next.block, Some(next.rest.clone()));
+            self.cache.keep(&next.block, Some(next.rest.clone()));
             next.has_begun = true;
             return Ok(true);
         };
-        self.hot.metrics.count("failed");
+        self.cache.metrics.count("failed");
         match failure {
             // An earlier failure says nothing about the store now.
             Failure::Unavailable(context) if must_wait => {
@@ -149,7 +149,7 @@ impl Reader {
     pub async fn next(&mut self) -> Result<Option<Bytes>, crate::Error> {
         let is_ready = self.wait().await?;
         let Some(next) = self.window.front_mut().filter(|_| is_ready) else { return Ok(None) };
-        match next.read(&self.hot.pieces).await {
+        match next.read(&self.cache.pieces).await {
             Ok(bytes) => {
                 next.rest.start += bytes.len() as u64;
                 if next.rest.is_empty() {
@@ -158,9 +158,9 @@ impl Reader {
                 Ok(Some(bytes))
             }
             Err(error) => {
-                self.hot.folder.report_failed_read(&error);
-                self.hot.metrics.count("failed");
-                self.hot.forget(&next.block, &self.source, &self.segments);
+                self.cache.folder.report_failed_read(&error);
+                self.cache.metrics.count("failed");
+                self.cache.forget(&next.block, &self.source, &self.segments);
                 Ok(None)
             }
         }
@@ -195,29 +195,29 @@ impl Reader {
         let first = self.unplanned.start / BLOCK;
         let end = self.unplanned.end.min(segment.length).min((first + self.part_blocks) * BLOCK);
         // For the whole part, or two readers would take turns, and fetch each block with a request of its own.
-        let mut index = self.hot.index.lock();
+        let mut index = self.cache.index.lock();
         for number in first..end.div_ceil(BLOCK) {
             let id = self.source.id(segment, number);
             let start = number * BLOCK;
             let length = BLOCK.min(segment.length - start);
             let block = if let Some(block) = index.get(&id).and_then(Weak::upgrade) {
-                self.hot.metrics.count("hit");
+                self.cache.metrics.count("hit");
                 block
             } else {
                 let need = if self.window.is_empty() { Need::Now } else { Need::Later };
                 // First, because finding room may evict other blocks.
                 let admitted = self.source.admit(need == Need::Now)?;
-                let room = Room::find(&self.hot, segment, id, length, need)?;
+                let room = Room::find(&self.cache, segment, id, length, need)?;
                 if fetches.last().is_none_or(|fetch| fetch.end() != start) {
-                    fetches.push(Fetch::new(&self.hot, segment, start, need, admitted)?);
+                    fetches.push(Fetch::new(&self.cache, segment, start, need, admitted)?);
                 }
                 let fetch = fetches.last_mut()?;
-                let block = Block::new(id, length, &self.hot.index);
+                let block = Block::new(id, length, &self.cache.index);
                 fetch.add(&block, room);
-                if !self.hot.feed.forbids(&self.source, &segment.key, self.began) {
+                if !self.cache.feed.forbids(&self.source, &segment.key, self.began) {
                     index.insert(id, Arc::downgrade(&block));
                 }
-                self.hot.metrics.count("miss");
+                self.cache.metrics.count("miss");
                 block
             };
             let rest = self.unplanned.start - start..length.min(end - start);

@@ -89,7 +89,7 @@ impl Blob {
 }
 
 struct Node {
-    hot: Arc<BlobCache>,
+    cache: Arc<BlobCache>,
     store: Arc<Metered>,
     data: TempDir,
 }
@@ -98,15 +98,16 @@ impl Node {
     fn new(disk_blocks: u64) -> Self {
         let data = tempfile::tempdir().unwrap();
         let config = config::BlobCache { memory: Room(BLOCK), disk: Room(disk_blocks * BLOCK) };
-        let hot = BlobCache::open(config, data.path(), Metrics::default(), &Lifecycle::new()).unwrap();
+        let cache = BlobCache::open(config, data.path(), Metrics::default(), &Lifecycle::new()).unwrap();
         let store =
             Metered { objects: Memory::new(), reads: Mutex::default(), frames: Arc::new(Semaphore::new(1 << 20)) };
-        Self { hot, store: Arc::new(store), data }
+        Self { cache, store: Arc::new(store), data }
     }
 
     fn restart(&mut self) {
-        self.hot.folder.close();
-        self.hot = BlobCache::open(self.hot.config, self.data.path(), Metrics::default(), &Lifecycle::new()).unwrap();
+        self.cache.folder.close();
+        self.cache =
+            BlobCache::open(self.cache.config, self.data.path(), Metrics::default(), &Lifecycle::new()).unwrap();
     }
 
     /// Stores a blob with segments of these lengths.
@@ -124,7 +125,7 @@ impl Node {
     }
 
     fn reader(&self, blob: &Blob, range: Range<u64>) -> Reader {
-        Reader::new(self.hot.clone(), self.store.clone(), blob.segments.clone(), [range].into())
+        Reader::new(self.cache.clone(), self.store.clone(), blob.segments.clone(), [range].into())
     }
 
     /// Checks each byte that the cache returns. False if it has given up before the end.
@@ -153,8 +154,8 @@ impl Node {
     }
 
     async fn wait_until_idle(&self) {
-        drop(tokio::time::timeout(LIMIT, self.hot.fetches.acquire_many(fetch::TURNS as u32)).await.unwrap());
-        let all_slots = self.hot.writes.slots.acquire_many(write_behind::BLOCKS_MAX as u32);
+        drop(tokio::time::timeout(LIMIT, self.cache.fetches.acquire_many(fetch::TURNS as u32)).await.unwrap());
+        let all_slots = self.cache.writes.slots.acquire_many(write_behind::BLOCKS_MAX as u32);
         drop(tokio::time::timeout(LIMIT, all_slots).await.unwrap());
     }
 }
@@ -194,7 +195,7 @@ async fn a_pull_reads_ahead_across_segments_until_its_client_hangs_up() {
     node.store.frames.add_permits(permits);
     node.wait_until_idle().await;
     assert_eq!(permits - node.store.frames.available_permits(), 3, "each fetch ends at its next frame");
-    assert!(node.hot.index.lock().is_empty());
+    assert!(node.cache.index.lock().is_empty());
 }
 
 #[tokio::test]
@@ -202,7 +203,7 @@ async fn the_ranges_of_one_request_are_fetched_together() {
     let node = Node::new(64);
     let blob = node.blob(&[3 * BLOCK, 4 * BLOCK]).await;
     let ranges = [6, 0, 4, 0, 2].map(|block| block * BLOCK + 5..block * BLOCK + 50);
-    let mut reader = Reader::new(node.hot.clone(), node.store.clone(), blob.segments.clone(), ranges.clone().into());
+    let mut reader = Reader::new(node.cache.clone(), node.store.clone(), blob.segments.clone(), ranges.clone().into());
     assert!(poll!(pin!(reader.next())).is_pending());
     node.wait_for_reads(4).await;
     for range in ranges {
@@ -307,8 +308,8 @@ async fn a_block_whose_file_cannot_be_written_is_forgotten() {
     assert!(node.reader(&blob, blob.whole()).wait().await.unwrap());
 
     node.wait_until_idle().await;
-    assert!(!node.hot.has(&blob.segments[0]));
-    assert_eq!(node.hot.disk.lock().bytes(), 0);
+    assert!(!node.cache.has(&blob.segments[0]));
+    assert_eq!(node.cache.disk.lock().bytes(), 0);
 }
 
 impl Node {
@@ -316,7 +317,7 @@ impl Node {
         let segments = blob.into_iter().flat_map(|blob| blob.segments.iter());
         let objects = segments.map(|segment| (segment.key.clone(), segment.length.div_ceil(BLOCK))).collect();
         let cursor = flotilla_metadata::query::RemovalCursor { cluster_id: "one".to_owned(), number };
-        self.hot.drop_removed(RemovedObjects { cursor, has_gap, objects }).await;
+        self.cache.drop_removed(RemovedObjects { cursor, has_gap, objects }).await;
     }
 }
 
@@ -332,8 +333,8 @@ async fn a_running_reader_does_not_bring_a_removed_blob_back() {
     while read < removed.bytes.len() {
         read += reader.next().await.unwrap().unwrap().len();
     }
-    assert!(ids(&removed.segments[0]).all(|id| !node.hot.index.lock().contains_key(&id)));
-    assert!(node.hot.has(&kept.segments[0]));
+    assert!(ids(&removed.segments[0]).all(|id| !node.cache.index.lock().contains_key(&id)));
+    assert!(node.cache.has(&kept.segments[0]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -342,15 +343,15 @@ async fn a_gap_empties_the_cache_and_a_restart_repeats_the_last_removals() {
     let blob = node.blob(&[2 * BLOCK]).await;
     assert!(node.read(&blob, blob.whole()).await);
     node.remove(None, true, 5).await;
-    assert!(!node.hot.has(&blob.segments[0]));
+    assert!(!node.cache.has(&blob.segments[0]));
 
     node.remove(None, false, 6).await;
     node.restart();
-    assert_eq!(node.hot.removal_cursor().unwrap().number, 5);
+    assert_eq!(node.cache.removal_cursor().unwrap().number, 5);
 
     node.remove(None, false, 6).await;
     tokio::time::advance(Duration::from_secs(61)).await;
     node.remove(None, false, 7).await;
     node.restart();
-    assert_eq!(node.hot.removal_cursor().unwrap().number, 6);
+    assert_eq!(node.cache.removal_cursor().unwrap().number, 6);
 }

@@ -76,14 +76,14 @@ impl BlobCache {
         block.set_unwritten(Some(bytes.clone()));
         self.settle(&block, Ok(Content::File(file.clone())));
 
-        let hot = self.clone();
+        let cache = self.clone();
         self.lifecycle.spawn(async move {
             let written_bytes = bytes.clone();
             let written = spawn_blocking(move || file::write(&file, &written_bytes)).await;
             if !matches!(written, Ok(Ok(()))) {
                 // Readers that still hold the block find no valid file, and continue with the store.
                 block.unlist();
-                let _evicted = hot.disk.lock().remove(block.id);
+                let _evicted = cache.disk.lock().remove(block.id);
             }
 
             block.set_unwritten(None);

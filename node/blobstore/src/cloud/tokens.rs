@@ -48,7 +48,7 @@ impl Terms {
 }
 
 /// Shows a successful response to the fetch of a token that has caused it, if there is one.
-pub(super) fn note_response(body: &[u8]) {
+pub(super) fn record_response(body: &[u8]) {
     _ = TERMS.try_with(|terms| terms.set(Terms::parse(body)));
 }
 
@@ -168,7 +168,7 @@ mod tests {
             if self.fails.load(Ordering::Relaxed) {
                 return Err(object_store::Error::Generic { store: "test", source: "it is down".into() });
             }
-            note_response(br#"{"access_token": "t", "expires_in": 3600}"#);
+            record_response(br#"{"access_token": "t", "expires_in": 3600}"#);
             Ok(Arc::new(self.issued.fetch_add(1, Ordering::Relaxed) + 1))
         }
     }

@@ -97,7 +97,7 @@ impl Transport {
         if !head.status.is_success() || is_listing && !String::from_utf8_lossy(&body).contains("<ListBucketResult") {
             return Err(Answered::new(&uri, &head, &body).into());
         }
-        tokens::note_response(&body);
+        tokens::record_response(&body);
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 }

@@ -86,7 +86,7 @@ impl Shared {
     }
 
     /// Goes back to the hashes after a refusal: a new policy of the bucket may demand them.
-    pub(super) fn note_failed_write(&self, error: &Error) {
+    pub(super) fn record_failed_write(&self, error: &Error) {
         if matches!(error, Error::Refused { .. }) && self.uses_crcs.swap(false, Relaxed) {
             tracing::info!(
                 "the bucket has refused a write, so writes are checked by MD5 and SHA-256 until the next start"

@@ -67,7 +67,7 @@ impl Bucket for Shared {
     async fn put(&self, path: &str, payload: &Payload) -> Result<(), Error> {
         let request = self.send_object(path, payload, Checksums::of(payload, self.uses_crcs.load(Relaxed)).await?);
         let answer = async { request.await.map_err(|error| map(error, "PUT", path)) };
-        self.base.send(Operation::Put, TRANSFER, answer).await.inspect_err(|error| self.note_failed_write(error))
+        self.base.send(Operation::Put, TRANSFER, answer).await.inspect_err(|error| self.record_failed_write(error))
     }
 
     async fn create(&self, path: &str) -> Result<Multipart, Error> {
@@ -79,20 +79,20 @@ impl Bucket for Shared {
             .base
             .send(Operation::Create, SHORT, answer)
             .await
-            .inspect_err(|error| self.note_failed_write(error))?;
+            .inspect_err(|error| self.record_failed_write(error))?;
         Ok(Multipart { id: begun.upload_id.ok_or_else(missing)?, has_crcs })
     }
 
     async fn put_part(&self, path: &str, upload: &Multipart, number: u16, payload: &Payload) -> Result<String, Error> {
         let request = self.send_part(path, upload, number, payload, Checksums::of(payload, upload.has_crcs).await?);
         let answer = async { request.await.map_err(|error| map(error, "UploadPart", path)) };
-        self.base.send(Operation::Part, TRANSFER, answer).await.inspect_err(|error| self.note_failed_write(error))
+        self.base.send(Operation::Part, TRANSFER, answer).await.inspect_err(|error| self.record_failed_write(error))
     }
 
     async fn complete(&self, path: &str, upload: &Multipart, parts: Vec<Part>) -> Result<(), Error> {
         let request = self.complete_upload(path, upload, parts).send();
         let answer = async { request.await.map(drop).map_err(|error| map(error, "CompleteMultipartUpload", path)) };
-        self.base.send(Operation::Complete, COMPLETE, answer).await.inspect_err(|error| self.note_failed_write(error))
+        self.base.send(Operation::Complete, COMPLETE, answer).await.inspect_err(|error| self.record_failed_write(error))
     }
 
     async fn cancel(&self, path: &str, id: &str) -> Result<(), Error> {

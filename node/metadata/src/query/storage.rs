@@ -72,7 +72,7 @@ impl Blobs {
         self.0.get_mut(position)
     }
 
-    fn note_purpose(&mut self, digest: &[u8], purpose: Purpose) {
+    fn record_purpose(&mut self, digest: &[u8], purpose: Purpose) {
         if let Some(blob) = self.find(digest) {
             blob.purpose = blob.purpose.min(purpose);
         }
@@ -112,7 +112,7 @@ impl Reader<'_> {
         self.each(&key(Table::Draining, &[]), |_, repository: wire::Repository| {
             let purpose = if repository.trashed.is_some() { Purpose::Trash } else { Purpose::PendingDeletion };
             self.each(&key(Table::Link, &[&repository.id]), |digest, _: wire::Link| {
-                blobs.note_purpose(digest, purpose);
+                blobs.record_purpose(digest, purpose);
                 Ok(())
             })
         })?;
@@ -157,18 +157,22 @@ impl Reader<'_> {
                 Some(Waits::LostMono(_)) if manifest.uncounted => Purpose::Trash,
                 Some(Waits::LostMono(_) | Waits::UntaggedMono(_)) | None => Purpose::Untagged,
             };
-            manifest.blobs.iter().for_each(|blob| blobs.note_purpose(blob, purpose));
+            manifest.blobs.iter().for_each(|blob| blobs.record_purpose(blob, purpose));
             Ok(())
         })?;
 
         self.each(&key(Table::Trash, &[id]), |_, trashed: wire::Trashed| {
-            trashed.manifest.iter().flat_map(|it| &it.blobs).for_each(|blob| blobs.note_purpose(blob, Purpose::Trash));
+            trashed
+                .manifest
+                .iter()
+                .flat_map(|it| &it.blobs)
+                .for_each(|blob| blobs.record_purpose(blob, Purpose::Trash));
             Ok(())
         })?;
 
         self.each(&key(Table::Link, &[id]), |digest, link: wire::Link| {
             if link.references == 0 && !is_pending(self.view.tables(), repository, digest, &link)? {
-                blobs.note_purpose(digest, Purpose::Uploads);
+                blobs.record_purpose(digest, Purpose::Uploads);
             }
             Ok(())
         })

@@ -25,7 +25,7 @@ impl Removed {
 impl View {
     /// The time for which a deleted item stays in the trash, in milliseconds.
     pub fn trash_period_ms(&self) -> Result<u64, Error> {
-        Ok(self.cluster()?.keeping.map_or(0, |keeping| keeping.undo_ms).max(self.gc()?.0.grace_ms))
+        Ok(self.cluster()?.retention.map_or(0, |retention| retention.undo_ms).max(self.gc()?.0.grace_ms))
     }
 
     /// True if a tag or manifest exists outside of the trash.

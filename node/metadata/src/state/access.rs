@@ -38,12 +38,12 @@ fn enforce(cluster: &mut wire::Cluster, policy: &wire::Policy) {
     if has_owners && levels::NAMESPACES.applies(cluster) {
         cluster.namespaces.get_or_insert_default();
     }
-    let (Some(keeping), keep) = (&mut cluster.keeping, policy.keep.as_ref()) else { return };
+    let (Some(retention), keep) = (&mut cluster.retention, policy.keep.as_ref()) else { return };
     let has_limits = keep.is_some_and(|keep| !keep.immutable.is_empty() || !keep.quotas.is_empty());
-    keeping.guarded_version = if has_limits { policy.version } else { 0 };
-    keeping.undo_ms = keep.map_or(0, |keep| keep.undo_ms);
-    (keeping.applied_mono, keeping.admitted) = (cluster.mono, policy.admitted);
-    keeping.confirmed = policy.confirmed;
+    retention.guarded_version = if has_limits { policy.version } else { 0 };
+    retention.undo_ms = keep.map_or(0, |keep| keep.undo_ms);
+    (retention.applied_mono, retention.admitted) = (cluster.mono, policy.admitted);
+    retention.confirmed = policy.confirmed;
 }
 
 /// Keys by which the robot of a team is found, whichever form of its name a client sends.
@@ -149,7 +149,7 @@ impl Machine<'_> {
         self.cluster.access =
             Some(wire::Access { robots: others + u64::from(command.robot.is_some()), ..self.access() });
         if let Some(namespace) = namespace_of(&command.name) {
-            self.note_settings(namespace, format!("{verb} the robot {}", command.name))?;
+            self.record_settings(namespace, format!("{verb} the robot {}", command.name))?;
         }
         done(1)
     }
@@ -186,7 +186,7 @@ impl Machine<'_> {
         }
 
         self.tables.put(&warning, secret_hash)?;
-        self.note_settings(namespace, detail.clone())?;
+        self.record_settings(namespace, detail.clone())?;
         done(1)
     }
 

@@ -32,7 +32,7 @@ pub(crate) fn last_number(tables: &dyn Tables, namespace: &str) -> Result<u64, T
 
 impl Machine<'_> {
     /// Adds an event about the content of a repository, unless it is only a step of a push, or one of many automatic removals.
-    pub(super) fn note_content(
+    pub(super) fn record_content(
         &mut self,
         mut kind: EventKind,
         repository: &wire::Repository,
@@ -61,7 +61,7 @@ impl Machine<'_> {
         )
     }
 
-    pub(super) fn note_settings(&mut self, namespace: &str, detail: String) -> Result<(), TablesError> {
+    pub(super) fn record_settings(&mut self, namespace: &str, detail: String) -> Result<(), TablesError> {
         self.add_activity(
             namespace,
             wire::Event { kind: EventKind::ChangeSettings.into(), detail, ..Default::default() },
@@ -69,7 +69,12 @@ impl Machine<'_> {
     }
 
     /// Adds an event about a repository that has only words.
-    pub(super) fn note_about(&mut self, kind: EventKind, repository: &str, detail: String) -> Result<(), TablesError> {
+    pub(super) fn record_about(
+        &mut self,
+        kind: EventKind,
+        repository: &str,
+        detail: String,
+    ) -> Result<(), TablesError> {
         let Some(namespace) = namespace_of(repository) else { return Ok(()) };
         self.add_activity(
             namespace,
@@ -100,7 +105,7 @@ impl Machine<'_> {
             // Clients repeat a push that was refused.
             let last = newest(&*self.tables, namespace_of(&command.repository).unwrap_or_default())?;
             if last.is_none_or(|(_, event)| event.detail != detail) {
-                self.note_about(EventKind::FillQuota, &command.repository, detail)?;
+                self.record_about(EventKind::FillQuota, &command.repository, detail)?;
             }
         }
         Ok(outcome)

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use flotilla_proto::metadata::{OLD_TREE, WORK_MAX};
 use flotilla_proto::oci::{Digest, Reference};
 use flotilla_proto::wire::metadata as wire;
-use wire::{AdoptObstacle, adopt_item::Change, forbidden::Reason, steer_adoption::Step};
+use wire::{AdoptObstacle, adopt_item::Change, forbidden::Reason, update_adoption::Step};
 
 const DONE: Outcome = Outcome::Done(wire::Done { count: 1 });
 
@@ -47,7 +47,7 @@ impl Machine<'_> {
         self.cluster.adoption.is_some_and(|adoption| adoption.committed_mono.is_none())
     }
 
-    pub(super) fn steer_adoption(&mut self, command: &wire::SteerAdoption) -> Applied {
+    pub(super) fn update_adoption(&mut self, command: &wire::UpdateAdoption) -> Applied {
         let (adopts, mono) = (self.adopts(), self.cluster.mono);
         let count = match (&command.step, &mut self.cluster.adoption) {
             (Some(Step::Begin(owns_tree)), adoption @ None) => {
@@ -151,7 +151,7 @@ impl Machine<'_> {
                 true => (before.pushed_wall, before.pushed_by),
                 false => (item.at_wall, self.actor()),
             };
-            self.note_push(&mut after, at_wall, by)?;
+            self.record_push(&mut after, at_wall, by)?;
             self.put_repository(&after)?;
         }
         Ok(outcome)

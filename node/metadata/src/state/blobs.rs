@@ -54,7 +54,7 @@ impl Machine<'_> {
         self.commit_upload(command, Upload::Push, |machine, session, blob| {
             let repository = machine.link(&session.repository, &command.new_repository_id, &command.digest, blob)?;
             machine.put_blob(&command.digest, blob)?;
-            machine.note_upload(&repository.id, &command.digest)?;
+            machine.record_upload(&repository.id, &command.digest)?;
             let pushed = wire::Event { digest: command.digest.clone(), size: blob.size, ..wire::Event::default() };
             machine.add_event(EventKind::PushBlob, &repository, pushed)
         })

@@ -55,7 +55,7 @@ impl Machine<'_> {
     }
 
     pub(super) fn record_past_pulls(&mut self, command: &wire::RecordPastPulls) -> Applied {
-        if command.pulls.len() > WORK_MAX || self.cluster.keeping.is_none() {
+        if command.pulls.len() > WORK_MAX || self.cluster.retention.is_none() {
             return Ok(UNSUPPORTED);
         }
 
@@ -70,7 +70,7 @@ impl Machine<'_> {
             manifest.pulled_wall = wall;
             manifest.pulled_mono = manifest.pulled_mono.max(self.cluster.mono.saturating_sub(age));
             self.put(&key(Table::Manifest, &[id, digest]), &manifest)?;
-            self.note_past_pull(id, wall)?;
+            self.record_past_pull(id, wall)?;
             count += 1;
         }
         Ok(Outcome::Done(wire::Done { count }))
@@ -79,7 +79,7 @@ impl Machine<'_> {
     pub(super) fn record_pulls(&mut self, manifests: &[wire::LinkId], is_elsewhere: bool) -> Applied {
         let mut count = 0;
         for wire::LinkId { repository_id, digest } in manifests {
-            let has_pulls = self.cluster.keeping.is_some();
+            let has_pulls = self.cluster.retention.is_some();
             let manifest = self.manifest(repository_id, digest)?.filter(|manifest| has_pulls || is_cached(manifest));
             let Some(mut manifest) = manifest else { continue };
             if is_cached(&manifest) {
@@ -139,7 +139,7 @@ impl Machine<'_> {
             self.drop_manifest(&mut repository, digest, &mut manifest)?;
             if !repository.cached {
                 // It may have held manifests that were pushed after the configuration had changed.
-                self.bereave(id, digest, &manifest)?;
+                self.orphan_children(id, digest, &manifest)?;
             }
             for blob in &manifest.blobs {
                 // Leases are for clients that push, so they only matter in a repository with pushed manifests.

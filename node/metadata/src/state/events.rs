@@ -99,9 +99,9 @@ impl Machine<'_> {
             return Ok(());
         }
         if kind == EventKind::PushManifest && !event.tag.is_empty() {
-            self.note_traffic(&repository.name, 1, 0)?;
+            self.record_traffic(&repository.name, 1, 0)?;
         }
-        self.note_content(kind, repository, &event)?;
+        self.record_content(kind, repository, &event)?;
         if !has_events(&self.cluster) {
             return Ok(());
         }

@@ -86,7 +86,7 @@ impl Machine<'_> {
             gc.resumed_mono = self.cluster.mono;
             let tripped_policy = std::mem::take(&mut gc.tripped_policy);
             if tripped_policy > 0 && tripped_policy == self.policy_version() {
-                self.cluster.keeping.get_or_insert_default().confirmed = true;
+                self.cluster.retention.get_or_insert_default().confirmed = true;
             }
         }
         Ok(Outcome::Done(wire::Done { count: 1 }))

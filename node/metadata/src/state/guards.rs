@@ -48,7 +48,7 @@ impl Machine<'_> {
     }
 
     pub(super) fn is_outdated(&self, guard: Option<&wire::Guard>, repository: &str) -> Result<bool, TablesError> {
-        let needed = self.cluster.keeping.as_ref().map_or(0, |keeping| keeping.guarded_version);
+        let needed = self.cluster.retention.as_ref().map_or(0, |retention| retention.guarded_version);
         let versions = guard.map_or((0, 0), |guard| (guard.version, guard.document_version));
         Ok(versions != (needed, self.namespace_of(repository)?.guarded_version))
     }

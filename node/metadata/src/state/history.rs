@@ -15,7 +15,7 @@ impl Machine<'_> {
     /// The record of a tag that is set now. The caller writes it and the repository.
     pub(super) fn new_tag(&mut self, repository: &mut wire::Repository, digest: Bytes, version: u64) -> wire::Tag {
         let mut tag = wire::Tag { digest, version, at_wall: self.cluster.wall, by: self.actor(), ..Default::default() };
-        if self.cluster.keeping.is_some() {
+        if self.cluster.retention.is_some() {
             self.wake_retention(repository);
             tag.order = repository.tag_write;
             tag.at_mono = self.cluster.mono;
@@ -25,9 +25,9 @@ impl Machine<'_> {
 
     /// Counts a write in a repository, so that retention reads it again. The caller writes its record.
     pub(super) fn wake_retention(&mut self, repository: &mut wire::Repository) {
-        if let Some(keeping) = &mut self.cluster.keeping {
-            keeping.tag_writes += 1;
-            repository.tag_write = keeping.tag_writes;
+        if let Some(retention) = &mut self.cluster.retention {
+            retention.tag_writes += 1;
+            repository.tag_write = retention.tag_writes;
         }
     }
 
@@ -64,17 +64,18 @@ impl Machine<'_> {
 
     /// Adds to the history of a tag that now gets the target `to`. `before` is its present record; without one, the trash may have
     /// it.
-    pub(super) fn note_move(
+    pub(super) fn record_move(
         &mut self,
         repository: &wire::Repository,
         name: &[u8],
         before: Option<&wire::Tag>,
         to: &Bytes,
     ) -> Result<(), TablesError> {
-        let (id, Some(keeping)) = (&repository.id, self.cluster.keeping.as_ref().filter(|_| !repository.cached)) else {
+        let (id, Some(retention)) = (&repository.id, self.cluster.retention.as_ref().filter(|_| !repository.cached))
+        else {
             return Ok(());
         };
-        let undo_end = Some(keeping.undo_ms).filter(|ms| *ms > 0).map(|ms| self.cluster.mono.saturating_add(ms));
+        let undo_end = Some(retention.undo_ms).filter(|ms| *ms > 0).map(|ms| self.cluster.mono.saturating_add(ms));
         let deleted = || Ok(self.get::<wire::TrashedTag>(&key(Table::TrashTag, &[id, name]))?.and_then(|it| it.former));
         let left = before.cloned().map_or_else(deleted, |before| Ok::<_, TablesError>(Some(before)))?;
         let Some(left) = left.filter(|left| left.digest != to) else { return Ok(()) };
@@ -96,7 +97,7 @@ impl Machine<'_> {
     /// Removes the history of a tag, unless the tag exists or is in the trash.
     pub(super) fn prune_history(&mut self, id: &[u8], name: &[u8]) -> Result<(), TablesError> {
         let has = |table| self.tables.get(&key(table, &[id, name])).map(|record| record.is_some());
-        if self.cluster.keeping.is_some() && has(Table::TagHistory)? && !has(Table::Tag)? && !has(Table::TrashTag)? {
+        if self.cluster.retention.is_some() && has(Table::TagHistory)? && !has(Table::Tag)? && !has(Table::TrashTag)? {
             self.delete(&key(Table::TagHistory, &[id, name]))?;
         }
         Ok(())

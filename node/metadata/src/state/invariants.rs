@@ -9,9 +9,9 @@
 
 mod access;
 mod events;
-mod keeping;
 mod purges;
 mod pushes;
+mod retention;
 mod scans;
 mod sum;
 mod walk;
@@ -44,7 +44,7 @@ pub fn violations(tables: &dyn Tables) -> Result<Vec<String>, TablesError> {
     check.trash()?;
     check.trash_index()?;
     check.removed()?;
-    check.keeping()?;
+    check.retention()?;
     check.objects()?;
     check.memory()?;
     check.token_keys()?;

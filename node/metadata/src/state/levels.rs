@@ -45,7 +45,7 @@ pub(crate) const ACCOUNTS: Since = Since(5);
 pub(super) const NAMESPACES: Since = Since(5);
 /// A scan counts for all copies of its digest, and stays while the trash has the image.
 pub(super) const SCANS_FOLLOW_DIGEST: Since = Since(5);
-/// `SteerStores` has an effect.
+/// `UpdateStores` has an effect.
 pub(super) const SECOND_STORE: Since = Since(5);
 
 /// With a second store, another push of a blob leaves its objects in place. Below, it replaces them.

@@ -95,7 +95,7 @@ impl Machine<'_> {
             // It may never get a tag.
             self.wake_retention(&mut repository);
         }
-        self.note_push(&mut repository, self.cluster.wall, self.actor())?;
+        self.record_push(&mut repository, self.cluster.wall, self.actor())?;
         self.put_repository(&repository)?;
         self.add_push_events(&repository, digest, &manifest, &command.tags)?;
         if created && !cached {
@@ -193,7 +193,7 @@ impl Machine<'_> {
             self.mark(&key(Table::Referrer, &[&id, subject, digest]))?;
         }
         self.tables.put(&key(Table::ManifestBody, &[&id, digest]), body)?;
-        self.note_arrival(&id, digest)?;
+        self.record_arrival(&id, digest)?;
         self.inherit_scan(repository, digest)?;
         self.locate(Table::Manifest, &id, digest)?;
         repository.manifests += 1;

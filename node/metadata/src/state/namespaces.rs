@@ -69,7 +69,7 @@ impl Machine<'_> {
         self.follow_epochs(&command.name, &assignment, &mut namespace)?;
         self.put(&record, &namespace)?;
         self.put(&key(Table::Document, &[command.name.as_bytes()]), document)?;
-        self.note_settings(&command.name, command.summary.clone())?;
+        self.record_settings(&command.name, command.summary.clone())?;
         done(1)
     }
 
@@ -93,9 +93,9 @@ impl Machine<'_> {
         if next.history_epoch > former.history_epoch {
             self.delete_records_of(name, Table::Activity)?;
             self.forget_usage_days(name)?;
-            let keeping = self.cluster.keeping.clone().unwrap_or_default();
-            record.first_run = keeping.runs + 1;
-            record.first_tag_write = keeping.tag_writes + 1;
+            let retention = self.cluster.retention.clone().unwrap_or_default();
+            record.first_run = retention.runs + 1;
+            record.first_tag_write = retention.tag_writes + 1;
         }
         Ok(())
     }
@@ -134,20 +134,20 @@ impl Machine<'_> {
         // A confirmed webhook keeps its cursor, and so sends the events of its pause.
         let is_confirmation = target.as_ref().is_some_and(|target| before.is_some() && target.id == expected_id);
         if is_confirmation && levels::WEBHOOK_CONFIRMATIONS.applies(&self.cluster) {
-            self.note_settings(namespace, format!("confirmed the webhook {name}"))?;
+            self.record_settings(namespace, format!("confirmed the webhook {name}"))?;
             self.put(&record, &wire::Webhook { target: target.clone(), ..stored })?;
         } else if let Some(target) = target {
-            self.note_settings(namespace, format!("added the webhook {name} to {}", target.origin))?;
+            self.record_settings(namespace, format!("added the webhook {name} to {}", target.origin))?;
             let cursor = activity::last_number(&*self.tables, namespace)?;
             self.put(&record, &wire::Webhook { target: Some(target.clone()), cursor, deliveries: Vec::new() })?;
         } else {
-            self.note_settings(namespace, format!("deleted the webhook {name}"))?;
+            self.record_settings(namespace, format!("deleted the webhook {name}"))?;
             self.delete(&record)?;
         }
         done(1)
     }
 
-    pub(super) fn note_deliveries(&mut self, command: &wire::NoteDeliveries) -> Applied {
+    pub(super) fn record_deliveries(&mut self, command: &wire::RecordDeliveries) -> Applied {
         let record = webhook_key(&command.namespace, &command.name);
         let is_same = |webhook: &wire::Webhook| webhook.target.as_ref().is_some_and(|target| target.id == command.id);
         let Some(mut webhook) = self.get(&record)?.filter(is_same) else { return done(0) };

@@ -63,7 +63,7 @@ impl Machine<'_> {
     }
 
     /// Sets the last push of a repository. The caller writes its record.
-    pub(super) fn note_push(
+    pub(super) fn record_push(
         &mut self,
         repository: &mut wire::Repository,
         at_wall: u64,
@@ -102,7 +102,7 @@ impl Machine<'_> {
         self.mark(&tag_entry(id, name, &tag))?;
         let mut repository = self.repository_by_id(id)?;
         if !repository.draining && tag.at_wall > repository.pushed_wall {
-            self.note_push(&mut repository, tag.at_wall, tag.by)?;
+            self.record_push(&mut repository, tag.at_wall, tag.by)?;
             self.put_repository(&repository)?;
         }
         Ok(())

@@ -39,7 +39,8 @@ impl Machine<'_> {
 
     /// Terms of a removal that begins now.
     pub(super) fn usual_terms(&self) -> Removal {
-        let undo_ms = self.cluster.keeping.as_ref().map_or(0, |keeping| keeping.undo_ms).max(self.delays().grace_ms);
+        let undo_ms =
+            self.cluster.retention.as_ref().map_or(0, |retention| retention.undo_ms).max(self.delays().grace_ms);
         Removal { run: 0, until_mono: self.cluster.mono.saturating_add(undo_ms), is_admitted: false }
     }
 
@@ -65,7 +66,7 @@ impl Machine<'_> {
     /// The retention rules in the policy.
     pub(super) fn retention_rules(&self) -> Result<Retention, TablesError> {
         let policy: Option<wire::Policy> = self.get(&key(Table::Policy, &[]))?;
-        let applied_mono = self.cluster.keeping.as_ref().map_or(0, |keeping| keeping.applied_mono);
+        let applied_mono = self.cluster.retention.as_ref().map_or(0, |retention| retention.applied_mono);
         Ok(Retention { rules: policy.and_then(|policy| policy.keep).unwrap_or_default().retention, applied_mono })
     }
 
@@ -114,7 +115,7 @@ impl Machine<'_> {
         }
         self.trash_manifest(&id, digest, &manifest)?;
         self.drop_manifest(repository, digest, &mut manifest)?;
-        self.bereave(&id, digest, &manifest)?;
+        self.orphan_children(&id, digest, &manifest)?;
         self.put_repository(repository)?;
         let deleted = wire::Event { digest: Bytes::copy_from_slice(digest), ..wire::Event::default() };
         self.add_event(EventKind::DeleteManifest, repository, deleted)?;

@@ -27,7 +27,7 @@ fn is_build_cache(push: &wire::PutManifest, digest: &Bytes) -> bool {
 impl Machine<'_> {
     /// The manifests that a push will take out of the usage.
     pub(super) fn replaced_by(&self, id: &[u8], push: &wire::PutManifest) -> Result<Vec<Bytes>, TablesError> {
-        let has_undo = self.cluster.keeping.as_ref().is_some_and(|keeping| keeping.undo_ms > 0);
+        let has_undo = self.cluster.retention.as_ref().is_some_and(|retention| retention.undo_ms > 0);
         if !self.has_removal_level() || !has_undo && push.guard.is_none() {
             return Ok(Vec::new());
         }

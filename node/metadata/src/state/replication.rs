@@ -67,7 +67,7 @@ impl Machine<'_> {
         done(1)
     }
 
-    pub(super) fn steer_replication(&mut self, command: &wire::SteerReplication) -> Applied {
+    pub(super) fn update_replication(&mut self, command: &wire::UpdateReplication) -> Applied {
         let entry = key(Table::Replication, &[command.rule.as_bytes()]);
         let Some(mut record) = self.get::<wire::Replication>(&entry)? else { return done(0) };
         let orders = record.orders.get_or_insert_default();

@@ -78,7 +78,7 @@ impl Machine<'_> {
             return done(0);
         };
         self.put(&record, description)?;
-        self.note_about(
+        self.record_about(
             wire::EventKind::ChangeSettings,
             &repository.name,
             format!("changed the description of {}", repository.name),
@@ -90,7 +90,7 @@ impl Machine<'_> {
         for wire::PullCount { repository, count } in counts {
             let Some(mut repository) = self.repository(repository)? else { continue };
             repository.pulls = repository.pulls.saturating_add(*count);
-            self.note_traffic(&repository.name, 0, *count)?;
+            self.record_traffic(&repository.name, 0, *count)?;
             self.put_repository(&repository)?;
         }
         Ok(())

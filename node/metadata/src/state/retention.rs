@@ -41,7 +41,8 @@ pub fn retention_may_run(cluster: &wire::Cluster) -> bool {
 
     let is_tripped_by_deletes = gc.breaker && gc.tripped_policy == 0;
     // A policy with retention rules always has an `undo`. The rules of documents are only stored with their confirmation.
-    let are_rules_confirmed = cluster.keeping.as_ref().is_some_and(|keeping| keeping.confirmed || keeping.undo_ms == 0);
+    let are_rules_confirmed =
+        cluster.retention.as_ref().is_some_and(|retention| retention.confirmed || retention.undo_ms == 0);
     levels::RETENTION_PASSES_BREAKER.applies(cluster) && is_tripped_by_deletes && are_rules_confirmed
 }
 
@@ -117,7 +118,7 @@ impl Machine<'_> {
         due: &[T],
         remove: impl Fn(&mut Self, &mut wire::Repository, &mut wire::Run, &T) -> Result<Option<usize>, TablesError>,
     ) -> Applied {
-        let Some(keeping) = self.cluster.keeping.clone().filter(|_| due.len() <= WORK_MAX) else {
+        let Some(retention) = self.cluster.retention.clone().filter(|_| due.len() <= WORK_MAX) else {
             return Ok(UNSUPPORTED);
         };
         let mut namespace = self.namespace_of(name)?;
@@ -127,7 +128,7 @@ impl Machine<'_> {
             return Ok(Outcome::Done(wire::Done { count: 0 }));
         };
         let owner = namespace_of(name).filter(|_| namespace.retention_rules > 0);
-        let policy_run = if keeping.policy_run > 0 { keeping.policy_run } else { keeping.runs };
+        let policy_run = if retention.policy_run > 0 { retention.policy_run } else { retention.runs };
         let (number, mut run) = match owner {
             Some(owner) => self.current_run(namespace.run, owner, namespace.version)?,
             None => self.current_run(policy_run, "", 0)?,
@@ -136,7 +137,7 @@ impl Machine<'_> {
         let mut sets = policy.rules.iter().flat_map(|rule| &rule.set);
         let is_by_document = owner.is_some() && !sets.any(|set| set.has_repository(name));
         let mut until_mono = self.usual_terms().until_mono;
-        if owner.is_some() && keeping.undo_ms == 0 {
+        if owner.is_some() && retention.undo_ms == 0 {
             until_mono = until_mono.max(self.cluster.mono.saturating_add(UNDO_MS));
         }
 
@@ -146,7 +147,7 @@ impl Machine<'_> {
             if items >= ITEMS_MAX || !retention_may_run(&self.cluster) {
                 break;
             }
-            let is_admitted = count < keeping.admitted || keeping.confirmed || is_by_document;
+            let is_admitted = count < retention.admitted || retention.confirmed || is_by_document;
             let terms = Removal { run: number, is_admitted, until_mono };
             if let Some(weight) = self.removing(terms, |this| remove(this, &mut repository, &mut run, due))? {
                 count += 1;
@@ -154,19 +155,19 @@ impl Machine<'_> {
             }
         }
         if count > 0 {
-            self.prune_runs(if number > keeping.runs { PRUNED_RUNS } else { 0 })?;
+            self.prune_runs(if number > retention.runs { PRUNED_RUNS } else { 0 })?;
             self.put(&key(Table::Run, &[&number.to_be_bytes()]), &wire::Run { last_mono: self.cluster.mono, ..run })?;
-            let keeping = self.cluster.keeping.get_or_insert_default();
-            keeping.runs = keeping.runs.max(number);
-            keeping.admitted = keeping.admitted.saturating_sub(if is_by_document { 0 } else { count });
+            let retention = self.cluster.retention.get_or_insert_default();
+            retention.runs = retention.runs.max(number);
+            retention.admitted = retention.admitted.saturating_sub(if is_by_document { 0 } else { count });
             if let Some(owner) = owner {
-                keeping.policy_run = policy_run;
+                retention.policy_run = policy_run;
                 namespace.run = number;
                 self.put(&key(Table::Namespace, &[owner.as_bytes()]), &namespace)?;
-            } else if keeping.policy_run > 0 {
-                keeping.policy_run = number;
+            } else if retention.policy_run > 0 {
+                retention.policy_run = number;
             }
-            self.note_about(
+            self.record_about(
                 wire::EventKind::ApplyRetention,
                 name,
                 format!("removed {count} of the tags and images of {name} in run {number}"),
@@ -224,7 +225,7 @@ impl Machine<'_> {
         };
         Ok(match self.get(&key(Table::Run, &[&last.to_be_bytes()]))?.filter(goes_on) {
             Some(run) => (last, run),
-            None => (self.cluster.keeping.as_ref().map_or(0, |keeping| keeping.runs) + 1, next),
+            None => (self.cluster.retention.as_ref().map_or(0, |retention| retention.runs) + 1, next),
         })
     }
 

@@ -131,7 +131,7 @@ impl Machine<'_> {
         }
         self.drop_manifest(&mut home, digest, &mut manifest)?;
         self.put_repository(&home)?;
-        self.bereave(id, digest, &manifest)?;
+        self.orphan_children(id, digest, &manifest)?;
         let deleted = wire::Event { digest: Bytes::copy_from_slice(digest), ..wire::Event::default() };
         self.add_event(wire::EventKind::DeleteManifest, &home, deleted)?;
         self.remove_signatures(&mut home, digest)?;

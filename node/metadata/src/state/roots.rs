@@ -135,7 +135,7 @@ impl Machine<'_> {
     }
 
     /// Queues the manifests that a removed manifest held: its children now, its referrers in later sweeps.
-    pub(super) fn bereave(
+    pub(super) fn orphan_children(
         &mut self,
         repository: &[u8],
         digest: &[u8],

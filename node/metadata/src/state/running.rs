@@ -54,7 +54,7 @@ impl Machine<'_> {
             if self.tables.get(&entries[0])?.is_some() {
                 source.references = source.references.saturating_sub(1);
                 entries.iter().try_for_each(|entry| self.delete(entry))?;
-                self.note_stop(image, command.source.starts_with(super::sites::SOURCE_PREFIX))?;
+                self.record_stop(image, command.source.starts_with(super::sites::SOURCE_PREFIX))?;
             }
         }
         if let Some(by) = &command.by {
@@ -71,7 +71,7 @@ impl Machine<'_> {
     }
 
     /// An image was in use until now, which counts as its last pull.
-    fn note_stop(&mut self, image: &wire::RunningImage, is_elsewhere: bool) -> Result<(), TablesError> {
+    fn record_stop(&mut self, image: &wire::RunningImage, is_elsewhere: bool) -> Result<(), TablesError> {
         let Some(mut repository) = self.repository(&image.repository)? else { return Ok(()) };
         let digest = match image.reference.parse::<Digest>() {
             Ok(digest) => Some(digest.to_bytes().into()),

@@ -30,7 +30,7 @@ fn done(count: u64) -> Applied {
 }
 
 impl Machine<'_> {
-    pub(super) fn hear_scanner(&mut self, command: &wire::HearScanner) -> Applied {
+    pub(super) fn record_scanner(&mut self, command: &wire::RecordScanner) -> Applied {
         self.cluster.scanning =
             Some(wire::Scanning { heard_mono: self.cluster.mono, database_wall: command.database_wall });
         done(1)
@@ -53,7 +53,7 @@ impl Machine<'_> {
         self.count_scan(fields[0])?;
         if scan.failures > 0 {
             // So that the first attempts after it do not wait for a pass over all images.
-            self.note_arrival(fields[0], fields[1])?;
+            self.record_arrival(fields[0], fields[1])?;
         }
         if let Some(findings) = &command.findings {
             self.set_findings(fields, Some(findings))?;
@@ -139,8 +139,8 @@ impl Machine<'_> {
         self.set_findings([&repository.id, digest], Some(&findings))
     }
 
-    pub(super) fn note_block(&mut self, command: &wire::NoteBlock) -> Applied {
-        let wire::NoteBlock { repository_id, digest, reason } = command;
+    pub(super) fn record_block(&mut self, command: &wire::RecordBlock) -> Applied {
+        let wire::RecordBlock { repository_id, digest, reason } = command;
         let mark = key(Table::Blocked, &[repository_id, digest]);
         if self.manifest(repository_id, digest)?.is_none() || self.tables.get(&mark)?.is_none() == reason.is_empty() {
             return done(0);
@@ -181,7 +181,7 @@ impl Machine<'_> {
         self.add_event(kind, &self.repository_by_id(id)?, event)
     }
 
-    pub(super) fn note_arrival(&mut self, repository: &[u8], digest: &[u8]) -> Result<(), TablesError> {
+    pub(super) fn record_arrival(&mut self, repository: &[u8], digest: &[u8]) -> Result<(), TablesError> {
         if self.cluster.scanning.is_none() {
             return Ok(());
         }

@@ -8,14 +8,14 @@ use super::tables::TablesError;
 use crate::Outcome;
 use flotilla_proto::{
     metadata::SWITCH_MS,
-    wire::metadata::{self as wire, steer_stores::Step},
+    wire::metadata::{self as wire, update_stores::Step},
 };
 
 /// Largest number of session buckets that are swept again after a switch: eleven years by default.
 const SWEPT_AGAIN_MAX: u64 = 100_000;
 
 impl Machine<'_> {
-    pub(super) fn steer_stores(&mut self, command: &wire::SteerStores) -> Applied {
+    pub(super) fn update_stores(&mut self, command: &wire::UpdateStores) -> Applied {
         let Some(step) = command.step.filter(|_| levels::SECOND_STORE.applies(&self.cluster)) else {
             return Ok(UNSUPPORTED);
         };

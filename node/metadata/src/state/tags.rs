@@ -59,7 +59,7 @@ impl Machine<'_> {
         }
         self.mark(&key(Table::TagOf, &[&id, digest, tag.as_bytes()]))?;
         let version = before.as_ref().map_or(0, |before| before.version).saturating_add(1);
-        self.note_move(repository, tag.as_bytes(), before.as_ref(), digest)?;
+        self.record_move(repository, tag.as_bytes(), before.as_ref(), digest)?;
         let moved = self.new_tag(repository, digest.clone(), version);
         self.put_tag(&id, tag.as_bytes(), before.as_ref(), &moved)
     }

@@ -74,7 +74,7 @@ impl Machine<'_> {
         let (until_mono, at_wall, by) = (self.lease_end(), self.cluster.wall, self.actor());
         let wire::Tag { digest, version, .. } = tag.clone();
         let (with_manifest, with_subject) = (cause == GoesWith::Manifest, cause == GoesWith::Subject);
-        let former = self.cluster.keeping.is_some().then(|| tag.clone());
+        let former = self.cluster.retention.is_some().then(|| tag.clone());
         let run = self.removal.filter(|_| cause == GoesWith::Nothing).map_or(0, |removal| removal.run);
         let trashed =
             wire::TrashedTag { digest, version, until_mono, at_wall, with_manifest, by, with_subject, former, run };

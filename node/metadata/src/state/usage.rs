@@ -62,7 +62,7 @@ impl Machine<'_> {
     }
 
     fn add_to_paths(&mut self, name: &str, bytes: i64, loose: i64) -> Result<(), TablesError> {
-        self.note_growth(name, bytes)?;
+        self.record_growth(name, bytes)?;
         paths(name).filter(|_| bytes != 0 || loose != 0).try_for_each(|path| {
             self.change_usage(path, |usage| {
                 usage.bytes = usage.bytes.saturating_add_signed(bytes);
@@ -82,7 +82,7 @@ impl Machine<'_> {
     }
 
     fn may_have_quota(&self, id: &[u8]) -> Result<bool, TablesError> {
-        if self.cluster.keeping.as_ref().is_some_and(|keeping| keeping.guarded_version > 0) {
+        if self.cluster.retention.as_ref().is_some_and(|retention| retention.guarded_version > 0) {
             return Ok(true);
         }
         let documents_count = levels::LIMITS_OF_DOCUMENTS.applies(&self.cluster) && self.cluster.namespaces.is_some();
@@ -90,7 +90,7 @@ impl Machine<'_> {
     }
 
     /// Counts an uploaded blob until a manifest references it, if there may be a quota.
-    pub(super) fn note_upload(&mut self, id: &[u8], digest: &[u8]) -> Result<(), TablesError> {
+    pub(super) fn record_upload(&mut self, id: &[u8], digest: &[u8]) -> Result<(), TablesError> {
         if self.has_removal_level()
             && self.may_have_quota(id)?
             && let Some(mut link) = self.blob_link(id, digest)?.filter(|link| link.references == 0)
@@ -125,14 +125,14 @@ impl Machine<'_> {
     }
 
     /// The same for an earlier pull, unless a later one is known.
-    pub(super) fn note_past_pull(&mut self, id: &[u8], wall: u64) -> Result<(), TablesError> {
+    pub(super) fn record_past_pull(&mut self, id: &[u8], wall: u64) -> Result<(), TablesError> {
         let Some(name) = self.name_of(id)? else { return Ok(()) };
         self.change_usage(&name, |usage| usage.pulled_wall = usage.pulled_wall.max(wall))
     }
 
     /// Removes the counters of a repository. Call it while it still has its name.
     pub(super) fn drop_usage(&mut self, repository: &wire::Repository) -> Result<(), TablesError> {
-        if self.cluster.keeping.is_none() {
+        if self.cluster.retention.is_none() {
             return Ok(());
         }
         let own = self.usage(&repository.name)?;
@@ -142,7 +142,7 @@ impl Machine<'_> {
 
     /// True if the counters include the link with this key.
     fn has_reached(&self, record: &[u8]) -> bool {
-        self.cluster.keeping.as_ref().is_some_and(|it| it.uncounted.is_empty() || record < &it.uncounted[..])
+        self.cluster.retention.as_ref().is_some_and(|it| it.uncounted.is_empty() || record < &it.uncounted[..])
     }
 
     /// Writes the link to a blob whose record may not exist yet. Manifests may reference it already.
@@ -184,7 +184,7 @@ impl Machine<'_> {
         manifest: &mut wire::Manifest,
         uncounted: bool,
     ) -> Result<(), TablesError> {
-        if self.cluster.keeping.is_none() || manifest.uncounted == uncounted {
+        if self.cluster.retention.is_none() || manifest.uncounted == uncounted {
             return Ok(());
         }
         manifest.uncounted = uncounted;
@@ -225,8 +225,9 @@ impl Machine<'_> {
             return Ok(());
         }
         let (all, since_mono) = (key(Table::Link, &[]), self.cluster.mono);
-        let begin = || wire::Keeping { since_mono, uncounted: all.clone().into(), ..wire::Keeping::default() };
-        let start = self.cluster.keeping.get_or_insert_with(begin).uncounted.clone();
+        let begin =
+            || wire::RetentionState { since_mono, uncounted: all.clone().into(), ..wire::RetentionState::default() };
+        let start = self.cluster.retention.get_or_insert_with(begin).uncounted.clone();
         if start.is_empty() {
             return Ok(());
         }
@@ -237,7 +238,7 @@ impl Machine<'_> {
                 self.add_usage(id, signed(self.size_of(digest)?))?;
             }
         }
-        self.cluster.keeping.get_or_insert_default().uncounted = links.next().unwrap_or_default().0.into();
+        self.cluster.retention.get_or_insert_default().uncounted = links.next().unwrap_or_default().0.into();
         Ok(())
     }
 }

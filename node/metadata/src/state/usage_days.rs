@@ -40,7 +40,7 @@ impl Machine<'_> {
         if after == before { Ok(()) } else { self.put(&record, &after) }
     }
 
-    pub(super) fn note_traffic(&mut self, repository: &str, pushes: u64, pulls: u64) -> Result<(), TablesError> {
+    pub(super) fn record_traffic(&mut self, repository: &str, pushes: u64, pulls: u64) -> Result<(), TablesError> {
         for namespace in [REGISTRY].into_iter().chain(namespace_of(repository)) {
             self.change_today(namespace, |day| {
                 day.pushes = day.pushes.saturating_add(pushes);
@@ -50,7 +50,7 @@ impl Machine<'_> {
         Ok(())
     }
 
-    pub(super) fn note_growth(&mut self, repository: &str, bytes: i64) -> Result<(), TablesError> {
+    pub(super) fn record_growth(&mut self, repository: &str, bytes: i64) -> Result<(), TablesError> {
         let Some(namespace) = namespace_of(repository).filter(|_| bytes != 0) else { return Ok(()) };
         self.change_today(namespace, |day| day.growth = day.growth.saturating_add(bytes))
     }

@@ -114,14 +114,14 @@ impl NodeChange {
 }
 
 /// Accepts requests to change the members.
-pub(crate) struct Desk(mpsc::Sender<Call>);
+pub(crate) struct Requests(mpsc::Sender<Call>);
 
 enum Call {
     Join { caller: NodeInfo, node_id: u64, answer: oneshot::Sender<wire::JoinResponse> },
     Change { change: NodeChange, answer: oneshot::Sender<wire::ChangeNodesResponse> },
 }
 
-impl Desk {
+impl Requests {
     /// Adds a node to the cluster, or updates the address of an existing one.
     pub(crate) async fn join(&self, request: wire::JoinRequest) -> Result<wire::JoinResponse, Status> {
         let wire::JoinRequest { disk_id, address, name, node_id, .. } = request;
@@ -149,10 +149,10 @@ impl Desk {
 pub(crate) fn open(
     replica: Arc<Replica>,
     cluster: Option<config::Cluster>,
-) -> (Desk, impl Future<Output = ()> + Send + 'static) {
+) -> (Requests, impl Future<Output = ()> + Send + 'static) {
     let (sender, calls) = mpsc::channel(CALLS_MAX);
     let task = Task { replica, cluster, silent: BTreeMap::new(), looked: Instant::now(), ends: [0; 2] };
-    (Desk(sender), task.run(calls))
+    (Requests(sender), task.run(calls))
 }
 
 struct Task {

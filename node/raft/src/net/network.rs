@@ -298,7 +298,7 @@ impl NetSnapshot<TypeConfig> for Client {
 
 fn append_to_wire(request: &AppendEntriesRequest<TypeConfig>, standing: &Standing) -> wire::AppendRequest {
     // The receiver may apply these entries before openraft has told this node's log.
-    standing.note_commit(request.leader_commit);
+    standing.record_commit(request.leader_commit);
     wire::AppendRequest {
         vote: Some(vote_to_wire(&request.vote)),
         prev_log_id: request.prev_log_id.as_ref().map(log_id_to_wire),

@@ -239,7 +239,7 @@ impl Restored {
     }
 
     /// Records that the stores may have objects of a later history, which no purge of this state can find.
-    pub fn note_abandoned_history(&self) -> Result<(), Error> {
+    pub fn record_abandoned_history(&self) -> Result<(), Error> {
         self.change_tables(|tables| {
             change_cluster(tables, |cluster| {
                 if cluster.feature_level >= PURGE_PLANS_LEVEL {

@@ -271,7 +271,7 @@ impl Raft for Peer {
             let admitted = self.identify(request.metadata(), Strangers::IfNew);
             admitted.map_err(|refusal| Status::permission_denied(refusal.message()))?;
         }
-        opened.note_caller(envelope.from_node);
+        opened.record_caller(envelope.from_node);
         let answer = status::answer(&self.0, &opened, envelope.from_node, request.into_inner()).await;
         answer.map(Response::new).map_err(|error| Status::internal(error.to_string()))
     }

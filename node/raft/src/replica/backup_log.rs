@@ -28,7 +28,7 @@ const BATCH_BYTES: usize = 8 << 20;
 
 /// The blob store, as a node with metadata asks it at its start.
 #[async_trait]
-pub trait Witness: Debug + Send + Sync {
+pub trait BackupLog: Debug + Send + Sync {
     /// Checks that the cluster with the record `store` may use the blob store, and opens its archive. `None` if there is no
     /// archive.
     async fn consult(&self, store: &meta::Store) -> Result<Option<Testimony>, Objection>;

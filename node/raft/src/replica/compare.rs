@@ -181,8 +181,8 @@ pub(crate) async fn watch(replica: &Replica, opened: &Opened) -> Option<Failure>
             }
             None => {}
         }
-        agreement.note_committed(&heard);
-        agreement.note_skipped(skipped);
+        agreement.record_committed(&heard);
+        agreement.record_skipped(skipped);
 
         let expelled = agreement.expelled();
         refusals = if expelled.is_some() { refusals + 1 } else { 0 };

@@ -134,7 +134,7 @@ impl Opened {
     }
 
     /// Records a call of another member.
-    pub fn note_caller(&self, node: u64) {
+    pub fn record_caller(&self, node: u64) {
         self.callers.lock().insert(node);
     }
 
@@ -175,7 +175,7 @@ fn read_ahead(
             match entry.payload {
                 EntryPayload::Membership(members) => membership = StoredMembership::new(Some(entry.log_id), members),
                 EntryPayload::Normal(proposal) if !store.as_ref().is_some_and(|store| store.marked) => {
-                    note_store(&mut store, proposal);
+                    record_store(&mut store, proposal);
                 }
                 EntryPayload::Normal(_) | EntryPayload::Blank => {}
             }
@@ -184,7 +184,7 @@ fn read_ahead(
 }
 
 /// Applies the commands of an entry that concern the record of the blob store.
-pub(crate) fn note_store(store: &mut Option<meta::Store>, proposal: Proposal) {
+pub(crate) fn record_store(store: &mut Option<meta::Store>, proposal: Proposal) {
     let operations = meta::Batch::decode(proposal.0).unwrap_or_default().operations;
     for kind in operations.into_iter().filter_map(|operation| operation.command?.kind) {
         match (kind, &mut *store) {

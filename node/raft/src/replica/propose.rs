@@ -198,7 +198,7 @@ impl Proposer {
         };
         let answer = result.inspect_err(|_| _ = self.replica.metrics.proposals_failed.inc())?;
         if answer.lacks_backup {
-            backup::note_missing();
+            backup::record_missing();
         }
         Ok(answer.outcome)
     }

@@ -111,7 +111,7 @@ pub(crate) async fn observe(replica: Arc<Replica>) {
 /// Reports the changes that wait for a checkpoint: to operators, and to the monitor that reserves disk space for them.
 fn observe_overlays(replica: &Replica, warnings: &Throttle) {
     let bytes = replica.state.overlay_bytes();
-    replica.disk.note_overlay_bytes(bytes);
+    replica.disk.record_overlay_bytes(bytes);
     replica.metrics.overlay_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
 
     let is_backlogged = replica.state.is_backlogged();

@@ -101,10 +101,11 @@ async fn wait_for_choice(host: &Host, member: &Member, old: Result<&Old, &Error>
 
 /// Reason why the blob store forbids a conversion now. An archive shows that this data was converted before, and has gone on.
 async fn objection(host: &Host, old: &Old) -> Result<Option<String>, Error> {
-    let (Some(witness), Some(store)) = (host.sources.witness.clone(), old.store()) else {
+    let (Some(backup_log), Some(store)) = (host.sources.backup_log.clone(), old.store()) else {
         return Ok(None);
     };
-    let consulted = host.outside.spawn(async move { witness.consult(&store).await.map(|archive| archive.is_some()) });
+    let consulted =
+        host.outside.spawn(async move { backup_log.consult(&store).await.map(|archive| archive.is_some()) });
     match consulted.await.map_err(|error| failed(io::Error::other(error)))? {
             Ok(has_archive) => Ok(has_archive.then(|| {
                 "this data was converted before, and the blob store has the archive of what followed. To continue with the \

@@ -79,7 +79,7 @@ pub(crate) async fn pass(host: &Arc<Host>, opened: &Arc<Opened>) -> Result<Agree
     }
     check.adopt(&heard).await.map_err(unreadable)?;
     *opened.soundness.lock() = Soundness::Sound;
-    if host.sources.witness.is_some() {
+    if host.sources.backup_log.is_some() {
         opened.set_running(true);
     }
     Ok(check.agreement)
@@ -187,7 +187,7 @@ impl Check<'_> {
 
     /// Compares the log with the archive, unless the cluster has a leader. Returns the reason to wait, if there is one.
     async fn check_archive(&mut self, heard: &BTreeMap<u64, Heard>) -> Result<Option<Wait>, Error> {
-        if self.host.sources.witness.is_none() || self.opened.store.is_none() || self.has_leader(heard).await {
+        if self.host.sources.backup_log.is_none() || self.opened.store.is_none() || self.has_leader(heard).await {
             return Ok(None);
         }
         let (archive, after) = match self.consult().await? {
@@ -217,7 +217,7 @@ impl Check<'_> {
         // A node that has joined since may need the vote of this one.
         match if self.opened.was_called_by_newer() { Step::Follow } else { step(me, end, &logs, are_enough) } {
             Step::Follow => {
-                self.agreement.note_archived(end);
+                self.agreement.record_archived(end);
                 Ok(None)
             }
             Step::Complete => self.complete(archive, after).await,
@@ -295,11 +295,11 @@ impl Check<'_> {
 
     /// Compares the log with the archive. `None` if there is no archive.
     async fn compare_with_archive(&self) -> Result<Option<Consulted>, Error> {
-        let (witness, opened) = (self.host.sources.witness.clone(), self.opened.clone());
+        let (backup_log, opened) = (self.host.sources.backup_log.clone(), self.opened.clone());
         let compare = async move {
-            let (Some(witness), Some(store)) = (witness, &opened.store) else { return Ok(None) };
+            let (Some(backup_log), Some(store)) = (backup_log, &opened.store) else { return Ok(None) };
             let objects = |wait| Some(Consulted::Objects(wait));
-            let archive = match witness.consult(store).await {
+            let archive = match backup_log.consult(store).await {
                 Ok(Some(archive)) => archive,
                 Ok(None) => return Ok(None),
                 Err(Objection::Wait(reason)) => return Ok(objects(Wait::because(reason))),
@@ -324,7 +324,7 @@ impl Check<'_> {
     /// Every node that runs Raft answers such a call, and the answer does not name it. So an answer only shows that this
     /// data directory is a copy while none of the members that this node reaches runs Raft.
     async fn wait_as_copy(&self) -> Result<Option<Wait>, Error> {
-        let (Some(witness), Some(store)) = (self.host.sources.witness.clone(), self.opened.store.clone()) else {
+        let (Some(backup_log), Some(store)) = (self.host.sources.backup_log.clone(), self.opened.store.clone()) else {
             return Ok(None);
         };
         let is_only_member = self.opened.membership.nodes().count() == 1;
@@ -333,7 +333,7 @@ impl Check<'_> {
             return Ok(None);
         }
 
-        let call = async move { Ok(witness.ensure_alone(&store).await) };
+        let call = async move { Ok(backup_log.ensure_alone(&store).await) };
         let Err(reason) = self.outside(call).await? else { return Ok(None) };
 
         // The call takes seconds. A member may have started Raft meanwhile, at an address that this node has yet to find.
@@ -372,9 +372,9 @@ impl Check<'_> {
 
     /// True unless the archive shows that the other history has all pushes and deletions of this one.
     async fn has_own_changes(&self) -> bool {
-        let (witness, opened) = (self.host.sources.witness.clone(), self.opened.clone());
+        let (backup_log, opened) = (self.host.sources.backup_log.clone(), self.opened.clone());
         let compare = async move {
-            let archive = witness?.consult(opened.store.as_ref()?).await.ok()??;
+            let archive = backup_log?.consult(opened.store.as_ref()?).await.ok()??;
             let applied = *opened.state.applied().borrow();
             backup_log::has_own_changes(&opened.log, applied, &archive).await.ok()
         };
@@ -398,7 +398,7 @@ impl Check<'_> {
         if let Some(vote) = highest.filter(|_| highest != mine) {
             log.save_vote(&vote).await?;
         }
-        self.agreement.note_committed(heard);
+        self.agreement.record_committed(heard);
         let last = log.get_log_state().await?.last_log_id;
         if !self.agreement.committed().admits(last) {
             let ends = last.map_or(0, |id| id.index);

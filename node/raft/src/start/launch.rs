@@ -59,12 +59,12 @@ pub(super) async fn start_replica(
     host.spawn(succession::watch(replica.clone()));
     let leads = replica.clone();
     host.spawn(async move { handover::watch(&leads).await });
-    let (desk, work) = members::open(replica.clone(), host.cluster.clone());
+    let (requests, work) = members::open(replica.clone(), host.cluster.clone());
     host.spawn(work);
     let parts = Parts {
         proposer: Proposer::start(replica.clone(), &host.tasks, &host.runtime),
         barrier: Barrier::new(replica.clone(), host.tasks.clone(), host.outside.clone()),
-        membership: desk,
+        membership: requests,
         replica: replica.clone(),
     };
     tracing::info!(raft.node = node_id, raft.cluster = cluster_id, "raft started as node {node_id}");

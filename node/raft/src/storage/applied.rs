@@ -83,13 +83,13 @@ impl AppliedState {
         hash_pairs(&self.records)
     }
 
-    fn note_failure<T>(&self, read: Result<T, TablesError>) -> Result<T, TablesError> {
-        self.checkpoint.database().note_failure(read)
+    fn record_failure<T>(&self, read: Result<T, TablesError>) -> Result<T, TablesError> {
+        self.checkpoint.database().record_failure(read)
     }
 
     /// Verifies and removes the checksum of a value.
     fn unseal(&self, key: &[u8], value: &mut Vec<u8>) -> Result<(), TablesError> {
-        let length = self.note_failure(unseal(key, value).map_err(tables_error))?.len();
+        let length = self.record_failure(unseal(key, value).map_err(tables_error))?.len();
         value.truncate(length);
         Ok(())
     }
@@ -97,13 +97,13 @@ impl AppliedState {
 
 impl Tables for AppliedState {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TablesError> {
-        let Some(mut value) = self.note_failure(self.records.get(key))? else { return Ok(None) };
+        let Some(mut value) = self.record_failure(self.records.get(key))? else { return Ok(None) };
         self.unseal(key, &mut value)?;
         Ok(Some(value))
     }
 
     fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<Pair>, TablesError> {
-        let mut pairs = self.note_failure(self.records.scan(start..end, limit))?;
+        let mut pairs = self.record_failure(self.records.scan(start..end, limit))?;
         for (key, value) in &mut pairs {
             self.unseal(key, value)?;
         }
@@ -120,7 +120,7 @@ impl Tables for AppliedState {
             }
             visit(key)
         });
-        self.note_failure(scanned).map(drop)
+        self.record_failure(scanned).map(drop)
     }
 
     fn search_keys(
@@ -136,7 +136,7 @@ impl Tables for AppliedState {
 
 impl TablesMut for AppliedState {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), TablesError> {
-        let is_new_name = list_prefix(key).is_some() && self.note_failure(self.records.get(key))?.is_none();
+        let is_new_name = list_prefix(key).is_some() && self.record_failure(self.records.get(key))?.is_none();
         if is_new_name {
             self.names_version = self.names.record(key);
         }
@@ -150,6 +150,6 @@ impl TablesMut for AppliedState {
             self.names_version = self.names.record(key);
         }
         let deleted = self.records.delete(key);
-        self.note_failure(deleted)
+        self.record_failure(deleted)
     }
 }

@@ -162,7 +162,7 @@ impl Disk {
     }
 
     /// Lets the next check reserve space for this many bytes of changes, in case the disk fills up before they are written.
-    pub(crate) fn note_overlay_bytes(&self, bytes: u64) {
+    pub(crate) fn record_overlay_bytes(&self, bytes: u64) {
         self.overlay_bytes.store(bytes, Ordering::Relaxed);
     }
 
@@ -323,7 +323,7 @@ mod tests {
         assert!(disk.is_spent(RESERVE / 2));
 
         // Changes that arrived while the disk had room still fit.
-        disk.note_overlay_bytes(RESERVE / 2);
+        disk.record_overlay_bytes(RESERVE / 2);
         disk.look();
         disk.room.store(Room::Full as u8, Ordering::Relaxed);
         assert!(!disk.is_spent(RESERVE / 2));

@@ -99,7 +99,7 @@ impl LogStore {
         settings.wal.read_buffer_size = Some(1 << 20);
         settings.log_cache_capacity = Some(config.cache_bytes_max);
         let (log, standing) = (RaftLog::<Types>::open(Arc::new(settings))?, Arc::<Standing>::default());
-        standing.note_vote(log.log_state().vote().map(|vote| vote.0));
+        standing.record_vote(log.log_state().vote().map(|vote| vote.0));
         Ok(Self { log: Arc::new(RwLock::new(log)), config: Arc::new(config), syncs: Arc::default(), standing })
     }
 
@@ -275,13 +275,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.standing.note_vote(Some(*vote));
+        self.standing.record_vote(Some(*vote));
         self.write_durably(|log| log.save_vote(StoredVote(*vote)).map(drop)).await
     }
 
     /// Not synced itself, but with the next append. Losing it only means more work after a restart.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.standing.note_commit(committed);
+        self.standing.record_commit(committed);
         let Some(committed) = committed.map(StoredLogId) else { return Ok(()) };
         let mut log = self.write()?;
         let state = log.log_state();

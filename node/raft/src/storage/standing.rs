@@ -17,12 +17,12 @@ struct Noted {
 
 impl Standing {
     /// Records a vote, before it is saved.
-    pub(super) fn note_vote(&self, vote: Option<Vote>) {
+    pub(super) fn record_vote(&self, vote: Option<Vote>) {
         self.0.lock().vote = vote;
     }
 
     /// Records that an entry is committed, before this node applies it or tells another one.
-    pub fn note_commit(&self, committed: Option<LogId>) {
+    pub fn record_commit(&self, committed: Option<LogId>) {
         let mut noted = self.0.lock();
         noted.committed = noted.committed.max(committed);
     }
@@ -49,14 +49,14 @@ mod tests {
     fn only_a_commit_of_the_present_term_counts() {
         let (standing, vote) = (Standing::default(), |term, node| Vote::new_committed(term, node));
         let entry = |term, node, index| Some(LogId::new(vote(term, node).leader_id, index));
-        standing.note_vote(Some(vote(2, 1)));
+        standing.record_vote(Some(vote(2, 1)));
         assert_eq!(standing.committed_by(1), None, "after a restart");
-        standing.note_commit(entry(1, 1, 5));
+        standing.record_commit(entry(1, 1, 5));
         assert_eq!(standing.committed_by(1), None, "the earlier leader may have committed more");
-        standing.note_commit(entry(2, 1, 8));
-        standing.note_commit(entry(2, 1, 7));
+        standing.record_commit(entry(2, 1, 8));
+        standing.record_commit(entry(2, 1, 7));
         assert_eq!((standing.committed_by(1), standing.committed_by(2)), (entry(2, 1, 8), None));
-        standing.note_vote(Some(Vote::new(3, 2)));
+        standing.record_vote(Some(Vote::new(3, 2)));
         assert_eq!(standing.committed_by(1), None, "it has voted for another node");
     }
 }

@@ -146,7 +146,7 @@ impl Database {
     }
 
     /// Records why a read has failed. The node stops because of it.
-    pub(super) fn note_failure<T>(&self, read: Result<T, TablesError>) -> Result<T, TablesError> {
+    pub(super) fn record_failure<T>(&self, read: Result<T, TablesError>) -> Result<T, TablesError> {
         read.inspect_err(|error| match error.0.downcast_ref() {
             Some(redb::StorageError::PreviousIo) => self.has_rejected_reads.store(true, Ordering::Relaxed),
             _ => _ = self.damage.set(error.0.to_string()),
@@ -297,11 +297,11 @@ impl Layer for ReadTables {
 
 impl Tables for ReadTables {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TablesError> {
-        self.database.note_failure(get(&self.table, key))
+        self.database.record_failure(get(&self.table, key))
     }
 
     fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<Pair>, TablesError> {
-        self.database.note_failure(scan(&self.table, start, end, limit))
+        self.database.record_failure(scan(&self.table, start, end, limit))
     }
 }
 

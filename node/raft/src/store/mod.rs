@@ -399,8 +399,8 @@ impl MetadataStore for RaftStore {
         self.host.parts()?.barrier.fresh_age()
     }
 
-    fn note_client(&self) {
-        self.host.note_client();
+    fn record_client(&self) {
+        self.host.record_client();
     }
 
     fn has_active_clients(&self) -> bool {

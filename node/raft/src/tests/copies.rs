@@ -1,7 +1,7 @@
 //! The check whether a data directory is a copy. `tests/it/accidents/second_process.rs` has real copies.
 
 use super::cluster::{Cluster, soon, until};
-use crate::replica::backup_log::{Objection, Testimony, Witness};
+use crate::replica::backup_log::{BackupLog, Objection, Testimony};
 use async_trait::async_trait;
 use flotilla_metadata::{Command, MetadataStore as _};
 use flotilla_proto::wire::metadata as meta;
@@ -23,7 +23,7 @@ struct Store {
 }
 
 #[async_trait]
-impl Witness for Store {
+impl BackupLog for Store {
     async fn consult(&self, _: &meta::Store) -> Result<Option<Testimony>, Objection> {
         Ok(Some(Testimony { end: Default::default(), entries: Box::new(|_| stream::empty().boxed()) }))
     }
@@ -39,7 +39,7 @@ impl Witness for Store {
 /// Kills three nodes, gives them new addresses, and starts only [`LATE`]. Returns while it waits for the `answer` to its call.
 async fn moved_and_calling(answer: &CancellationToken) -> Cluster {
     let mut cluster = Cluster::new(3);
-    cluster.sources.witness = Some(Arc::new(Store::default()));
+    cluster.sources.backup_log = Some(Arc::new(Store::default()));
     cluster.start_all().await;
     for command in [Command::CreateStore(Default::default()), Command::MarkStore(Default::default())] {
         cluster.store(0).propose(command, soon()).await.unwrap();
@@ -52,7 +52,7 @@ async fn moved_and_calling(answer: &CancellationToken) -> Cluster {
 
     let called = CancellationToken::new();
     let unanswered = cluster.sources.clone();
-    cluster.sources.witness = Some(Arc::new(Store { called: called.clone(), answer: Some(answer.clone()) }));
+    cluster.sources.backup_log = Some(Arc::new(Store { called: called.clone(), answer: Some(answer.clone()) }));
     cluster.start(LATE).await;
     cluster.sources = unanswered;
     tokio::time::timeout_at(soon(), called.cancelled()).await.expect("the node calls");

@@ -103,7 +103,7 @@ async fn the_leader_knows_of_the_clients_of_another_node() {
     assert!(!cluster.store(0).has_active_clients());
 
     until("the leader to know of clients", || {
-        cluster.store(learner).note_client();
+        cluster.store(learner).record_client();
         cluster.store(0).has_active_clients().then_some(())
     })
     .await;

@@ -5,7 +5,7 @@
 //! `retention` and `trust` each combine it with the policy, and cache the result under the versions of both. Guards and
 //! removals carry both versions, too.
 //!
-//! The owners and the quota that an admin sets are in the same record, outside its text (`auth::steward::ownership`).
+//! The owners and the quota that an admin sets are in the same record, outside its text (`auth::management::ownership`).
 //! The record of the policy lists the suspended namespaces (`auth::suspension`). So a standby gets all of these with
 //! its usual copy.
 

@@ -149,7 +149,7 @@ impl Robots {
     }
 
     /// Remembers the use of a secret that a rotation has replaced, if it ends soon.
-    pub(super) fn note_former_use(&self, name: &str, record: &wire::Robot, used: &wire::RobotSecret, mono: u64) {
+    pub(super) fn record_former_use(&self, name: &str, record: &wire::Robot, used: &wire::RobotSecret, mono: u64) {
         let Some(present) = record.secret.as_ref().filter(|present| present.hash != used.hash) else { return };
         let is_settled =
             present.until_mono.is_none_or(|until| until.saturating_sub(record.life_ms) + HANDOVER_MS <= mono);

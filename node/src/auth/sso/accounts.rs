@@ -220,7 +220,7 @@ impl Records {
                     person.key,
                     shell_word(&person.name)
                 );
-                self.note_namesake(person);
+                self.record_namesake(person);
                 if own.is_none_or(|own| own.record.standing() != Standing::Good) {
                     return Ok(Stored::Refused(NAME_TAKEN));
                 }
@@ -237,7 +237,7 @@ impl Records {
         })
     }
 
-    fn note_namesake(&self, person: &Person) {
+    fn record_namesake(&self, person: &Person) {
         let mut namesakes = self.namesakes.lock();
         if namesakes.len() < NAMESAKES_MAX {
             namesakes.insert(person.name.clone(), (Person { refresh_token: None, ..person.clone() }, Instant::now()));

@@ -88,7 +88,7 @@ pub(crate) struct Person {
 
 /// The sources of people. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct People {
+pub(crate) struct Sso {
     passwords: Option<Arc<Passwords>>,
     provider: Option<Arc<Provider>>,
     reviews: Arc<Mutex<review::Results>>,
@@ -145,7 +145,7 @@ impl Person {
     }
 }
 
-impl People {
+impl Sso {
     /// Reads the files of the sources, and asks no server yet.
     pub(crate) fn open(config: &Config) -> anyhow::Result<Self> {
         let directory = config.ldap.as_ref().map(Directory::open).transpose().context("auth.ldap")?;

@@ -9,7 +9,7 @@
 //! The leader runs the reviews. If it cannot reach a source, the other nodes take over after two intervals.
 
 use super::{
-    People, Person, Provider,
+    Person, Provider, Sso,
     accounts::{Answer, Asked},
     directory::Directory,
     groups::Groups,
@@ -104,10 +104,10 @@ impl Round {
         }
         self.led = leads;
         let mut done = 0;
-        for source in access.people().sources() {
+        for source in access.sso().sources() {
             for takes_failing in [false, true] {
                 let lane = self.lanes.entry((source.name().to_owned(), takes_failing)).or_default();
-                let results = access.people().reviews.clone();
+                let results = access.sso().reviews.clone();
                 done += lane.step(Walk {
                     source: source.clone(),
                     records: records.clone(),
@@ -287,7 +287,7 @@ impl Walk {
 
             let result = self.source.review(&self.records, key).await;
             if result.is_ok() || !provider.rate_limit.is_paused() || Instant::now() >= deadline {
-                return Ok(self.note_result(account.name(), result.err()));
+                return Ok(self.record_result(account.name(), result.err()));
             }
         }
     }
@@ -333,11 +333,11 @@ impl Walk {
 
     /// False if the review has failed.
     async fn review_alone(&self, account: &Account) -> bool {
-        self.note_result(account.name(), self.source.review(&self.records, &account.key).await.err())
+        self.record_result(account.name(), self.source.review(&self.records, &account.key).await.err())
     }
 
     /// Returns true if there was no error.
-    fn note_result(&self, name: &str, error: Option<anyhow::Error>) -> bool {
+    fn record_result(&self, name: &str, error: Option<anyhow::Error>) -> bool {
         let Some(error) = error else {
             self.results.lock().failing.remove(name);
             return true;
@@ -365,7 +365,7 @@ async fn review_together<'a>(
     answers
 }
 
-impl People {
+impl Sso {
     fn sources(&self) -> impl Iterator<Item = Source> + use<> {
         self.passwords.clone().map(Source::Directory).into_iter().chain(self.provider.clone().map(Source::Provider))
     }

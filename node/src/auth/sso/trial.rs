@@ -1,7 +1,7 @@
 //! Questions of operators to the sources. `flotillactl access test` tries each source for a user, and reports every step.
 
 use super::{
-    People, Person, Provider,
+    Person, Provider, Sso,
     accounts::{self, Asked},
     directory::Directory,
     groups::{Groups, count_named},
@@ -44,7 +44,7 @@ impl Steps {
     }
 }
 
-impl People {
+impl Sso {
     /// The user of the directory whom rules call `name`; the inner error says why there is none.
     pub(in crate::auth) async fn find_user(&self, name: &str) -> anyhow::Result<Result<Person, String>> {
         let directory = self.directory().context("there is no directory")?;
@@ -73,21 +73,21 @@ impl People {
 impl Access {
     /// Tries all sources of this node. The first one that accepts the user decides, as for a login.
     pub(crate) async fn test(&self, TestAccess { user, password }: TestAccess) -> Trial {
-        let (people, password) = (self.people(), password.as_ref().map(|password| password.0.as_str()));
-        let (source, bare) = user.split_once(':').filter(|(source, _)| people.has(source)).unwrap_or(("", &user));
+        let (sso, password) = (self.sso(), password.as_ref().map(|password| password.0.as_str()));
+        let (source, bare) = user.split_once(':').filter(|(source, _)| sso.has(source)).unwrap_or(("", &user));
         let mut tried = Vec::new();
         if self.known_users().is_some() && source.is_empty() {
             let mut steps = Steps::at(if self.local_users().is_some() { "auth.local" } else { "auth.htpasswd" });
             tried.push((self.try_file(&mut steps, bare, password).await, steps));
         }
-        if let Some(directory) = people.directory().filter(|_| source.is_empty() || people.is_directory(source)) {
+        if let Some(directory) = sso.directory().filter(|_| source.is_empty() || sso.is_directory(source)) {
             let at = async |url: &String| {
                 let mut steps = Steps::at(url);
                 (self.try_server(&mut steps, directory, bare, password).await, steps)
             };
             tried.extend(join_all(directory.settings.urls.iter().map(at)).await);
         }
-        if let Some(provider) = people.provider().filter(|provider| source.is_empty() || provider.name() == source) {
+        if let Some(provider) = sso.provider().filter(|provider| source.is_empty() || provider.name() == source) {
             let mut steps = Steps::at("auth.oidc");
             // An earlier sign-in must not hide that a password is refused.
             let counts = password.is_none() && tried.is_empty();

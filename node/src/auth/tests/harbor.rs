@@ -67,7 +67,7 @@ async fn the_owners_of_a_namespace_manage_the_robots_of_its_project() {
     let rules =
         "[{repositories: 'pay/**', users: ann, rights: own}, {repositories: 'web/**', users: bob, rights: own}]";
     let policy = format!("rules: {rules}");
-    access.steward().unwrap().apply(None, &policy, 0, None).await.unwrap();
+    access.management().unwrap().apply(None, &policy, 0, None).await.unwrap();
     let robots = access.robots().unwrap();
     let manager = |user: &str| Manager::of(&access.newest_policy(), &Caller::User(user.into())).unwrap();
     let rotation = || RotateRobot { name: ROBOT.to_owned(), overlap: None, life: None };
@@ -89,7 +89,12 @@ async fn the_owners_of_a_namespace_manage_the_robots_of_its_project() {
     log_in(access, &rotated.secret).await.unwrap();
 
     // With its secret, an owner would get what the policy gives to this name.
-    access.steward().unwrap().apply(None, &format!("{policy}\nignorepulls: ['robot:{ROBOT}']"), 1, None).await.unwrap();
+    access
+        .management()
+        .unwrap()
+        .apply(None, &format!("{policy}\nignorepulls: ['robot:{ROBOT}']"), 1, None)
+        .await
+        .unwrap();
     assert!(robots.rotate(&manager("ann"), rotation()).await.is_err());
     robots.delete(&manager("ann"), ROBOT).await.unwrap();
 }
@@ -173,10 +178,10 @@ fn harbor_permits(harbor: &Settings, who: &str, project: usize, action: &str) ->
 
 /// Returns the callers that exist.
 async fn apply_translation(access: &Access, harbor: &Settings) -> Vec<&'static str> {
-    let people = People { harbor, naming: &Naming::default() };
+    let sso = People { harbor, naming: &Naming::default() };
     let mut rules: Vec<Value> = Vec::new();
     for project in &harbor.projects {
-        let namespace = translate::project(harbor, project, &people, 0, &mut Report::default());
+        let namespace = translate::project(harbor, project, &sso, 0, &mut Report::default());
         rules.extend(json!(namespace.document)["rules"].as_array().unwrap().clone());
         rules.extend(
             namespace
@@ -186,7 +191,7 @@ async fn apply_translation(access: &Access, harbor: &Settings) -> Vec<&'static s
                 .map(|owner| json!({"repositories": project.everything(), "users": owner, "rights": "own"})),
         );
     }
-    access.steward().unwrap().apply(None, &json!({"rules": rules}).to_string(), 0, None).await.unwrap();
+    access.management().unwrap().apply(None, &json!({"rules": rules}).to_string(), 0, None).await.unwrap();
 
     let mut callers = vec!["ann", "bob", "eve", "ldap:ann", "$anonymous"];
     let allow = translate::robot_allow_list(harbor, &harbor.system_robots[0], &mut Report::default());
@@ -210,7 +215,7 @@ async fn a_translation_gives_no_right_that_harbor_did_not() {
                         CheckAccess { user: who.to_owned(), action: action.to_owned(), ..Default::default() };
                     let repository = format!("{project}/a/b").parse().unwrap();
                     let here = access
-                        .steward()
+                        .management()
                         .unwrap()
                         .check(crate::auth::Audience::Operator, question, &repository)
                         .await

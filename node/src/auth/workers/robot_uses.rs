@@ -20,7 +20,7 @@ impl Worker for RobotUses {
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
         let Some(robots) = self.0.robots() else { return Ok(Report::default()) };
-        let noted = stop.run_until_cancelled(robots.note_uses()).await.transpose();
+        let noted = stop.run_until_cancelled(robots.record_uses()).await.transpose();
         Ok(Report { done: noted.context("cannot store the use of robots")?.unwrap_or(0), more: false })
     }
 }

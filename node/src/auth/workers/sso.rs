@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const INTERVAL: Duration = Round::PAUSE;
 
 /// Worker that reviews the accounts of `auth.ldap` and `auth.oidc`.
-pub(crate) struct People {
+pub(crate) struct SsoWorker {
     /// Has the sources and the records.
     pub access: Arc<Access>,
     /// Returns true while this node leads the cluster.
@@ -20,7 +20,7 @@ pub(crate) struct People {
 }
 
 #[async_trait]
-impl Worker for People {
+impl Worker for SsoWorker {
     const NAME: &'static str = "people";
     const SCOPE: Scope = Scope::EveryNode;
 

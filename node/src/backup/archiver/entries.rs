@@ -125,7 +125,7 @@ impl<'a> LogWriter<'a> {
         if batch.name.first == progress.last + 1 {
             batch.name.term_before = progress.last_term;
         } else {
-            self.note_gap(progress.last + 1, batch.name.first - 1);
+            self.record_gap(progress.last + 1, batch.name.first - 1);
         }
 
         let cost = OBJECT_COST.max(batch.content.length as u64);
@@ -161,7 +161,7 @@ impl<'a> LogWriter<'a> {
     }
 
     /// Gives up these entries, which makes a new snapshot due.
-    fn note_gap(&self, first: u64, last: u64) {
+    fn record_gap(&self, first: u64, last: u64) {
         warn!("the archive lacks the log entries {first} to {last}: the blob store was away for too long");
         self.archiver.metrics.holes.inc();
         self.archiver.advance(|progress| {

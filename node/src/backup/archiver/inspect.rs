@@ -52,7 +52,7 @@ impl Archiver {
         let resumed = match self.resume(&archive).await {
             Err(error) if is_damage(&error) => {
                 warn!("{error:#}; the archive continues with a new snapshot");
-                self.note_hole();
+                self.record_hole();
                 None
             }
             resumed => resumed?,
@@ -63,10 +63,10 @@ impl Archiver {
     }
 
     /// A store that has lost a part of the archive may have lost blobs, too. For the secondary, its session concludes that.
-    fn note_hole(&self) {
+    fn record_hole(&self) {
         self.metrics.holes.inc();
         if let Destination::Primary(stores) = &self.destination {
-            stores.note_archive_damage();
+            stores.record_archive_damage();
         }
     }
 
@@ -144,7 +144,7 @@ impl Archiver {
             self.destination.ensure_ours(&self.raft).await?;
             let store = self.destination.store().describe();
             warn!("objects of the archive are missing from {} in {store}: writing a new snapshot", self.place.prefix());
-            self.note_hole();
+            self.record_hole();
             self.advance(|progress| progress.snapshot = None);
         }
         Ok(())

@@ -7,7 +7,7 @@ use crate::{
         read::{Archive, Moment},
         restore::{Source, Successor},
     },
-    fencing::{Ownership, SILENCE},
+    fencing::{Fencing, SILENCE},
     storage::{
         marker::{Kind as Owner, Marker},
         monitor::Monitors,
@@ -201,7 +201,7 @@ async fn earlier_clusters_without_objects_are_forgotten() {
 #[tokio::test(start_paused = true)]
 async fn only_the_marker_of_a_silent_cluster_without_data_is_replaced() {
     let objects = Memory::new();
-    let ownership = Ownership::new(
+    let ownership = Fencing::new(
         &config_of("/nowhere".into(), None),
         Monitors::new(Stores::single(Arc::new(objects.clone()))),
         None,
@@ -270,7 +270,7 @@ async fn the_last_attempt_to_restore_knows_the_objects_of_all_others_and_the_ear
 fn three(store: &Arc<dyn BlobStore>) -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.sources.origin =
-        Some(Arc::new(Ownership::new(&cluster.config(0), Monitors::new(Stores::single(store.clone())), None)));
+        Some(Arc::new(Fencing::new(&cluster.config(0), Monitors::new(Stores::single(store.clone())), None)));
     cluster
 }
 
@@ -316,11 +316,7 @@ async fn a_node_waits_until_an_owner_without_a_volume_is_silent() {
     owner().of_kind(Owner::Ephemeral).write(&*world.store).await.unwrap();
     world.raft.propose(Kind::MarkStore(meta::MarkStore { token: owner().token }), soon()).await.unwrap();
     let ownership = || {
-        Ownership::new(
-            &config_of(dir.path().to_owned(), None),
-            Monitors::new(Stores::single(world.store.clone())),
-            None,
-        )
+        Fencing::new(&config_of(dir.path().to_owned(), None), Monitors::new(Stores::single(world.store.clone())), None)
     };
     let (old, new, raft) = (ownership(), ownership(), world.raft.clone());
     answers.spawn(async move { old.watch(&raft, &Lifecycle::new(), |_| {}).await });

@@ -1,11 +1,11 @@
 //! `flotilla config check`.
 
 use crate::{
-    auth::{Htpasswd, People, Workloads, token::External},
+    auth::{Htpasswd, Sso, Workloads, token::External},
     http::connection::tls,
     stateless,
 };
-use flotilla_base::config::{self, Config, Login, Mistakes, address};
+use flotilla_base::config::{self, Config, ConfigErrors, Login, address};
 use flotilla_blobstore as blobstore;
 use flotilla_client::text::{self, visible};
 use flotilla_raft as raft;
@@ -30,7 +30,10 @@ pub(crate) struct Checked {
 ///
 /// # Errors
 /// All mistakes in the configuration.
-pub(crate) fn check(file: Option<&Path>, env: impl IntoIterator<Item = (String, String)>) -> Result<Checked, Mistakes> {
+pub(crate) fn check(
+    file: Option<&Path>,
+    env: impl IntoIterator<Item = (String, String)>,
+) -> Result<Checked, ConfigErrors> {
     let inspected = config::inspect(file, env)?;
     let mut page = inspected.to_string();
     let unreadable: Vec<_> =
@@ -98,7 +101,7 @@ fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 10
         ("cluster.tls", cluster.transpose().map(Option::unwrap_or_default)),
         ("stateless.ca", config.stateless.as_ref().map(stateless::client_of).transpose().map(|_| Vec::new())),
         ("auth.htpasswd", users.transpose().map(Option::unwrap_or_default)),
-        ("auth", People::open(config).map(|_| Vec::new())),
+        ("auth", Sso::open(config).map(|_| Vec::new())),
         ("auth.workloads", Workloads::open(&config.workloads).map(|_| Vec::new())),
         ("auth.token", tokens.transpose().map(Option::unwrap_or_default)),
     ]

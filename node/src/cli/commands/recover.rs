@@ -206,7 +206,7 @@ pub(crate) async fn accept_loss(
 /// Links the archive of the recovered cluster `new` to the one that it continues, and to that of the last `owner`.
 async fn link(blobs: &dyn BlobStore, new: &Place, parent: Option<Place>, owner: &Place) -> anyhow::Result<()> {
     if parent.as_ref() != Some(owner) {
-        lineage::note_replaced(blobs, new, owner).await?;
+        lineage::record_replaced(blobs, new, owner).await?;
     }
     match parent {
         Some(place) if Parent::of(blobs, new).await?.is_none() => Parent { place, last: None }.link(blobs, new).await,

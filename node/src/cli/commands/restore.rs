@@ -141,7 +141,7 @@ pub(crate) async fn restore(
     };
     let mut purged = if wanted.is_latest() { String::new() } else { origin.repeat_purges(&loaded.state).await? };
     if !wanted.is_latest() {
-        loaded.state.note_abandoned_history()?;
+        loaded.state.record_abandoned_history()?;
     }
     let view = loaded.state.view()?;
     let ensure_whole = async |damage: &Damage, changes: &str| {

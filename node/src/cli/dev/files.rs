@@ -126,7 +126,7 @@ impl Cluster {
     }
 
     /// The nodes that get the connections of clients: the stateless ones, if there are any.
-    pub(super) fn behind_front(&self) -> &[Node] {
+    pub(super) fn behind_balancer(&self) -> &[Node] {
         let (members, stateless) = self.nodes.split_at(self.member_count());
         if stateless.is_empty() { members } else { stateless }
     }

@@ -1,13 +1,13 @@
 //! `flotilla dev`: runs a complete cluster on one machine, for trials and tests. Each node is a process of its own, so that it
-//! can be killed, and a TCP front distributes connections. This module knows the nodes only by their configuration files and
+//! can be killed, and a TCP load balancer distributes connections. This module knows the nodes only by their configuration files and
 //! addresses.
 //!
-//! `files` writes the configurations and keeps the ports; `nodes` starts, watches and stops the processes; `front` distributes
+//! `files` writes the configurations and keeps the ports; `nodes` starts, watches and stops the processes; `balancer` distributes
 //! connections. `settings` adds to the configurations, and `demo` fills the cluster with samples.
 
+mod balancer;
 mod demo;
 mod files;
-mod front;
 mod hints;
 mod nodes;
 mod probe;
@@ -157,17 +157,17 @@ async fn serve(
     }
 
     let listener = socket.listen(4096)?;
-    let count = cluster.behind_front().len();
+    let count = cluster.behind_balancer().len();
     say(&format!(
         "ready: {registry} distributes connections over {count} node{}; try",
         if count == 1 { "" } else { "s" }
     ));
     say(hints);
 
-    let backends = Arc::new(front::Backends::new(cluster.behind_front()));
+    let backends = Arc::new(balancer::Backends::new(cluster.behind_balancer()));
     let watch = probe::watch(&client, backends.clone());
-    let front = front::serve(listener, backends);
-    tokio::pin!(watch, front);
+    let balancer = balancer::serve(listener, backends);
+    tokio::pin!(watch, balancer);
     loop {
         tokio::select! {
             () = signals.soft.cancelled() => {
@@ -176,7 +176,7 @@ async fn serve(
             }
             ended = nodes.ended() => say(&ended),
             () = &mut watch => {}
-            error = &mut front => return Err(error).context("cannot accept connections any more"),
+            error = &mut balancer => return Err(error).context("cannot accept connections any more"),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Requests `/readyz` at the nodes' ops addresses.
 
-use super::{files::Node, front::Backends};
+use super::{balancer::Backends, files::Node};
 use flotilla_client::http::{Body, Client, Settings};
 use http::{Request, StatusCode};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -30,7 +30,7 @@ pub(super) async fn all_ready(client: &Client, nodes: &[Node]) {
     futures_util::future::join_all(each).await;
 }
 
-/// Keeps the readiness of the front's backends up to date. Never returns.
+/// Keeps the readiness of the load balancer's backends up to date. Never returns.
 pub(super) async fn watch(client: &Client, backends: Arc<Backends>) {
     let mut poll = interval(POLL);
     poll.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -80,7 +80,7 @@ async fn the_front_skips_dead_nodes_and_keeps_half_closed_connections() {
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(echo_once_ended(alive));
     tasks.spawn(async move {
-        front::serve(listener, Arc::new(front::Backends::new(&nodes))).await;
+        balancer::serve(listener, Arc::new(balancer::Backends::new(&nodes))).await;
     });
     let body = vec![7; 1 << 20];
     for _ in 0..4 {

@@ -98,7 +98,7 @@ impl Transport {
         &self.opening.1 == b"HEAD "
     }
 
-    fn note_opening(&mut self, bytes: &[u8]) {
+    fn record_opening(&mut self, bytes: &[u8]) {
         let requests = self.pulse.requests.load(Relaxed);
         if self.opening.0 != Some(requests) && !bytes.is_empty() {
             let mut opening = [0; 5];
@@ -166,7 +166,7 @@ impl AsyncRead for Transport {
         ready!(self.stream().poll_read(cx, buf))?;
         let bytes = buf.filled().len() - before;
         add(&self.pulse.received, bytes as u64);
-        self.note_opening(&buf.filled()[before..]);
+        self.record_opening(&buf.filled()[before..]);
         if bytes == 0 && buf.remaining() > 0 {
             self.pulse.ended.store(true, Relaxed);
         }

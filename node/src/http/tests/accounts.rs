@@ -89,8 +89,8 @@ impl Stage {
     }
 
     pub(super) async fn apply(&self, text: &str) {
-        let steward = self.cluster.access.steward().unwrap();
-        steward.apply(None, text, steward.policy().await.unwrap().version, None).await.unwrap();
+        let management = self.cluster.access.management().unwrap();
+        management.apply(None, text, management.policy().await.unwrap().version, None).await.unwrap();
     }
 
     /// Returns the secret.
@@ -167,7 +167,7 @@ async fn a_robot_has_its_list_and_nothing_of_the_user_with_its_name() {
     assert_eq!(robots.list(&operator).await.unwrap().robots[0].last_used, None);
     for noted in [1, 0] {
         stage.pull(&robot, "pay/api").await.expect(200);
-        assert_eq!(robots.note_uses().await.unwrap(), noted);
+        assert_eq!(robots.record_uses().await.unwrap(), noted);
     }
     assert!(robots.list(&operator).await.unwrap().robots[0].last_used.is_some());
 

@@ -2,7 +2,7 @@
 
 use super::{
     accounts::{Stage, basic},
-    keeping::stage,
+    retention::stage,
     *,
 };
 use std::time::Duration;
@@ -43,7 +43,7 @@ rates:
         ("{users: $anon, requests: 1/s}", "not a valid name"),
         ("{users: $all, requests: 1/s}, {users: ann, requests: 2/s}", "none after"),
     ] {
-        let plan = access.steward().unwrap().plan(&format!("rules: []\nrates: [{rates}]")).await.unwrap();
+        let plan = access.management().unwrap().plan(&format!("rules: []\nrates: [{rates}]")).await.unwrap();
         assert!(plan.mistakes[0].problem.contains(problem), "{rates}");
     }
 }

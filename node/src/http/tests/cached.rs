@@ -60,7 +60,7 @@ impl World {
         let (upstream, cache) = (Cluster::of(1).await, Cluster::of(0).await);
         let (seen, forced) = (Arc::<Mutex<Vec<String>>>::default(), Arc::new(Mutex::new(None)));
         let recording = (seen.clone(), forced.clone());
-        let (address, _) = serve(&upstream, None, move |front, request| {
+        let (address, _) = serve(&upstream, None, move |http_server, request| {
             let (seen, forced) = recording.clone();
             async move {
                 let range = request.headers().get(header::RANGE).map_or("", |range| range.to_str().unwrap());
@@ -70,7 +70,7 @@ impl World {
                 match forced {
                     Some(response) if response.status() == 102 => std::future::pending().await,
                     Some(response) => response.map(|body| Body::Full(Some(body))),
-                    None => front.handle(request).await,
+                    None => http_server.handle(request).await,
                 }
             }
         })
@@ -95,7 +95,7 @@ impl World {
         for me in 0..nodes {
             let proxy = world.open(me);
             let (address, registry) =
-                serve(&world.cache, Some(proxy.clone()), |front, request| front.handle(request)).await;
+                serve(&world.cache, Some(proxy.clone()), |http_server, request| http_server.handle(request)).await;
             world.handlers.lock().push(proxy.handler());
             world.cache.nodes.push(address);
             world.cache.registries.push(registry);
@@ -183,7 +183,7 @@ fn registry(cluster: &Cluster, names: Option<Names>) -> Registry {
 async fn serve<F>(
     cluster: &Cluster,
     proxy: Option<Proxy>,
-    handle: impl Fn(Front, Request<hyper::body::Incoming>) -> F + Clone + Send + Sync + Unpin + 'static,
+    handle: impl Fn(HttpServer, Request<hyper::body::Incoming>) -> F + Clone + Send + Sync + Unpin + 'static,
 ) -> (SocketAddr, Registry)
 where
     F: Future<Output = http::Response<Body>> + Send + 'static,
@@ -192,10 +192,10 @@ where
     let names = proxy.as_ref().map(|proxy| proxy.names().clone());
     let registry = registry(cluster, names);
     let setup = Setup::new(registry.clone(), cluster.readiness.subscribe(), metrics);
-    let front = super::front_of(Setup { proxy, ..setup });
+    let http_server = super::http_server_of(Setup { proxy, ..setup });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let handler = move |request| handle(front.clone(), request);
+    let handler = move |request| handle(http_server.clone(), request);
     cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), server::Settings::default(), handler));
     (address, registry)
 }

@@ -19,11 +19,12 @@ async fn limited(limits: Limits) -> Cluster {
     let blobs = Arc::new(cluster.blobs.clone());
     let registry = Registry::new(shared, blobs, cluster.lifecycle.clone(), Settings::default());
     let metrics = Metrics::new(&mut prometheus_client::registry::Registry::default());
-    let front = super::front_of(Setup { limits, ..Setup::new(registry, cluster.readiness.subscribe(), metrics) });
+    let http_server =
+        super::http_server_of(Setup { limits, ..Setup::new(registry, cluster.readiness.subscribe(), metrics) });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     cluster.nodes.push(listener.local_addr().unwrap());
     let settings = Listener { limits, ..Listener::default() };
-    let handler = move |request| front.clone().handle(request);
+    let handler = move |request| http_server.clone().handle(request);
     cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), settings, handler));
     cluster
 }

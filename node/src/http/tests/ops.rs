@@ -19,10 +19,10 @@ async fn beside_with(cluster: &mut Cluster, settings: Settings, change: impl FnO
     let metrics = Metrics::new(&mut prometheus_client::registry::Registry::default());
     let mut setup = Setup::new(registry, cluster.readiness.subscribe(), metrics);
     change(&mut setup);
-    let front = super::front_of(setup);
+    let http_server = super::http_server_of(setup);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     cluster.nodes.insert(0, listener.local_addr().unwrap());
-    let handler = move |request| front.clone().handle(request);
+    let handler = move |request| http_server.clone().handle(request);
     cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), server::Settings::default(), handler));
 }
 

@@ -28,8 +28,8 @@ pub(super) async fn noted(keys: &str, access: Access, access_log: AccessLog) -> 
     let metrics = Metrics::new(&mut prometheus_client::registry::Registry::default());
     let (access, origins, headers) = (Arc::new(access), Origins::from(&http), http.headers.clone());
     let setup = Setup::new(registry, cluster.readiness.subscribe(), metrics);
-    let front = super::front_of(Setup { access, access_log, origins, headers: headers.clone(), ..setup });
-    let handler = move |request| front.clone().handle(request);
+    let http_server = super::http_server_of(Setup { access, access_log, origins, headers: headers.clone(), ..setup });
+    let handler = move |request| http_server.clone().handle(request);
     let settings = Listener { headers, http1_only: !http.http2, ..Listener::default() };
     let listener: Listening = match http.net {
         config::Net::Tcp => {

@@ -106,11 +106,11 @@ async fn without_a_leader_reads_by_digest_go_on_for_a_while() {
         let metadata = Arc::new(Fragile { store: cluster.metadata.clone(), leaderless: true.into(), age });
         let registry = Registry::new(metadata, Arc::new(cluster.blobs.clone()), Lifecycle::new(), Settings::default());
         let metrics = Metrics::new(&mut prometheus_client::registry::Registry::default());
-        let front = super::front_of(Setup::new(registry, cluster.readiness.subscribe(), metrics));
+        let http_server = super::http_server_of(Setup::new(registry, cluster.readiness.subscribe(), metrics));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut other = Cluster::of(0).await;
         other.nodes.push(listener.local_addr().unwrap());
-        let handler = move |request| front.clone().handle(request);
+        let handler = move |request| http_server.clone().handle(request);
         other.lifecycle.spawn(server::serve(listener, other.lifecycle.clone(), server::Settings::default(), handler));
 
         let manifest = other.get(&format!("/v2/a/manifests/{digest}")).await.expect(status);

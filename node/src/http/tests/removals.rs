@@ -2,7 +2,7 @@
 
 use super::{
     accounts::{Stage, basic},
-    keeping::{denied, stage},
+    retention::{denied, stage},
     *,
 };
 use serde_json::json;

@@ -57,11 +57,11 @@ pub(super) async fn serving(acceptor: Acceptor, roots: rustls::RootCertStore) ->
     let http =
         flotilla_base::config::from_yaml("{storage: filesystem, http: {relativeurls: false}}", []).unwrap().config.http;
     let setup = Setup::new(registry, cluster.readiness.subscribe(), metrics);
-    let front = super::front_of(Setup { origins: crate::http::Origins::from(&http), ..setup });
+    let http_server = super::http_server_of(Setup { origins: crate::http::Origins::from(&http), ..setup });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     cluster.nodes.push(listener.local_addr().unwrap());
     let settings = Listener { tls: Some(acceptor), ..Listener::default() };
-    let handler = move |request| front.clone().handle(request);
+    let handler = move |request| http_server.clone().handle(request);
     cluster.lifecycle.spawn(server::serve(listener, cluster.lifecycle.clone(), settings, handler));
     Secure { cluster, roots: Arc::new(roots) }
 }

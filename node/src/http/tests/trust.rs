@@ -67,7 +67,7 @@ impl Site {
     async fn plan(&self, keys: &str) -> Plan {
         let cluster = &self.stage.cluster;
         let text = format!("{}\n{keys}", self.open);
-        let (plan, record) = cluster.access.steward().unwrap().plan_with_record(&text).await.unwrap();
+        let (plan, record) = cluster.access.management().unwrap().plan_with_record(&text).await.unwrap();
         Desk::new(cluster.registries[0].clone()).with_trust(plan, None, record).await.unwrap().into()
     }
 
@@ -251,7 +251,7 @@ async fn mistakes_are_named_and_a_policy_survives_being_written_anew() {
         "exceptions": [{"repositories": "a", "digest": digest_of(b"b").to_string(), "until": "2030-01-01", "reason": "x"},
             {"repositories": "a", "finding": "CVE-1", "until": "2030-01-01", "reason": "it's \"fine\": {}"}]});
     site.stage.apply(&all.to_string()).await;
-    let written = site.stage.cluster.access.steward().unwrap().policy().await.unwrap().text;
+    let written = site.stage.cluster.access.management().unwrap().policy().await.unwrap().text;
     assert_eq!(
         crate::auth::document::trust_rules(&written).unwrap(),
         crate::auth::document::trust_rules(&all.to_string()).unwrap()

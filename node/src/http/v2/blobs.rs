@@ -32,18 +32,19 @@ pub(crate) async fn get(
     digest: Digest,
     is_head: bool,
 ) -> Result<Response<Body>, Error> {
-    let registry = request.front.registry();
+    let registry = request.http_server.registry();
     let grant = request.grant(name)?;
     // containerd does not ask for a manifest whose bytes it has got as a blob.
     if !is_head && let Some(body) = registry.trust().guarded_manifest(&grant, digest)? {
-        Box::pin(request.front.admit((request.caller, request.origin), &grant, (digest, &body))).await?;
+        Box::pin(request.http_server.admit((request.caller, request.origin), &grant, (digest, &body))).await?;
     }
     if let Some(cached) = request.cached() {
         return get_cached(request, cached, &grant, digest, is_head).await;
     }
     let (size, source, degraded) = match is_head {
         true => {
-            let Served { value, degraded } = match request.front.access().policy().may_push(request.caller, name) {
+            let Served { value, degraded } = match request.http_server.access().policy().may_push(request.caller, name)
+            {
                 true => registry.stat_blob_for_push(&grant, digest).await?,
                 false => registry.stat_blob(&grant, digest).await?,
             };
@@ -68,7 +69,7 @@ async fn get_cached(
     digest: Digest,
     is_head: bool,
 ) -> Result<Response<Body>, Error> {
-    let registry = request.front.registry();
+    let registry = request.http_server.registry();
     let unknown = |error| Error::Upstream(error, ErrorCode::BlobUnknown);
     if is_head {
         let size = proxy.blob_size(grant, image, digest).await.map_err(unknown)?;
@@ -183,7 +184,7 @@ async fn respond(
     } else if let Some(source) = source {
         let client = request.head.extensions.get::<Client>().map(|client| client.0);
         // The address of a proxy says nothing about the network of its client.
-        let client = client.filter(|client| !request.front.setup().origins.trusts(*client));
+        let client = client.filter(|client| !request.http_server.setup().origins.trusts(*client));
         // The clients of a stateless node may be unable to reach the store.
         let is_direct = Wants::of(fields).is_none();
         // The client would repeat these at the store, which compares them with an entity tag of its own.
@@ -288,6 +289,6 @@ pub(crate) async fn delete(
     name: &RepositoryName,
     digest: Digest,
 ) -> Result<Response<Body>, Error> {
-    let effect = request.front.registry().delete_blob(&request.grant(name)?, digest).await?;
+    let effect = request.http_server.registry().delete_blob(&request.grant(name)?, digest).await?;
     Ok(deleted(effect, REFERENCED))
 }

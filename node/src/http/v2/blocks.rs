@@ -3,7 +3,7 @@
 use super::{Context, blobs::Source, empty};
 use crate::{
     auth::{Grant, Pull},
-    http::{Client, Front, admission, body::Body, error::Error, headers, range::Wanted, v2::endpoint::PathError},
+    http::{Client, HttpServer, admission, body::Body, error::Error, headers, range::Wanted, v2::endpoint::PathError},
     proxy,
     registry::{self, Blob},
     stateless::{
@@ -32,7 +32,7 @@ pub(super) async fn offer(
         return None;
     }
 
-    let ticket = request.front.access().block_tickets()?.issue(grant, digest).await;
+    let ticket = request.http_server.access().block_tickets()?.issue(grant, digest).await;
     let ticket = ticket.inspect_err(|error| debug!("cannot give a stateless node a ticket: {error}")).ok()?;
     Some(in_place_of_blob(&describe(grant, digest, source, request.cached().is_some(), ticket)))
 }
@@ -88,7 +88,7 @@ pub(in crate::http) fn finish_for_stateless_node(head: &Parts, response: &mut Re
 
 /// Answers a request with a ticket. It is no pull of its own, so it has no event and no rate.
 pub(in crate::http) async fn answer(
-    front: &Front,
+    http_server: &HttpServer,
     head: &Parts,
     target: &BlocksTarget,
 ) -> Result<Response<Body>, Error> {
@@ -96,7 +96,7 @@ pub(in crate::http) async fn answer(
         return Err(Error::Method { allow: "GET" });
     }
     let ticket = protocol::ticket_of(&head.headers);
-    let tickets = front.access().block_tickets().ok_or(PathError::NotFound)?;
+    let tickets = http_server.access().block_tickets().ok_or(PathError::NotFound)?;
     let grant = tickets.verify(ticket, &target.repository, target.digest).await?;
     admission::enter_by_address(head, Some(target.repository.as_str()));
 
@@ -104,22 +104,22 @@ pub(in crate::http) async fn answer(
         Part::Offer => None,
         Part::Block(block) => Some(block),
     };
-    let Some(source) = find_blob(front, &grant, target.digest).await? else { return Ok(gone()) };
-    let is_cached = front.proxy().is_some_and(|proxy| proxy.image_cached_as(grant.repository()).is_some());
+    let Some(source) = find_blob(http_server, &grant, target.digest).await? else { return Ok(gone()) };
+    let is_cached = http_server.proxy().is_some_and(|proxy| proxy.image_cached_as(grant.repository()).is_some());
 
     // The same ticket again, or its holder could renew it for ever.
     let offer = describe(&grant, target.digest, &source, is_cached, ticket.to_owned());
     match block {
-        Some(block) => send_block(front, head, &offer, source, block).await,
+        Some(block) => send_block(http_server, head, &offer, source, block).await,
         None => Ok(in_place_of_blob(&offer)),
     }
 }
 
 /// The blob of a ticket; `None` if the repository no longer has it.
-async fn find_blob(front: &Front, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Source>, Error> {
-    let stored = |blob: Blob| Source::Store(front.registry().clone(), blob);
+async fn find_blob(http_server: &HttpServer, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Source>, Error> {
+    let stored = |blob: Blob| Source::Store(http_server.registry().clone(), blob);
 
-    if let Some(proxy) = front.proxy()
+    if let Some(proxy) = http_server.proxy()
         && let Some(image) = proxy.image_cached_as(grant.repository())
     {
         let found = proxy.blob_for_ticket(grant, &image, digest).await;
@@ -130,7 +130,7 @@ async fn find_blob(front: &Front, grant: &Grant<Pull>, digest: Digest) -> Result
         return Ok(source);
     }
 
-    match front.registry().blob(grant, digest).await {
+    match http_server.registry().blob(grant, digest).await {
         Ok(blob) => Ok(Some(stored(blob.value))),
         Err(registry::Error::BlobUnknown(_)) => Ok(None),
         Err(error) => Err(error.into()),
@@ -138,7 +138,7 @@ async fn find_blob(front: &Front, grant: &Grant<Pull>, digest: Digest) -> Result
 }
 
 async fn send_block(
-    front: &Front,
+    http_server: &HttpServer,
     head: &Parts,
     offer: &Offer,
     source: Source,
@@ -148,7 +148,7 @@ async fn send_block(
 
     if let Source::Store(registry, blob) = &source {
         if let Some(stored) = StoredBlock::find(blob, &range) {
-            if let Some(mut redirect) = redirect(front, head, stored.object).await? {
+            if let Some(mut redirect) = redirect(http_server, head, stored.object).await? {
                 redirect.headers_mut().insert(OBJECT_OFFSET, HeaderValue::from(stored.offset));
                 redirect.headers_mut().insert(CHECKSUM, HeaderValue::from(stored.crc));
                 return Ok(redirect);
@@ -193,12 +193,16 @@ fn objects(blob: &Blob) -> impl Iterator<Item = (u64, &wire::Segment)> {
 }
 
 /// The redirect to an object, if the stateless node asks for one and the settings allow it.
-async fn redirect(front: &Front, head: &Parts, object: &wire::Segment) -> Result<Option<Response<Body>>, Error> {
+async fn redirect(
+    http_server: &HttpServer,
+    head: &Parts,
+    object: &wire::Segment,
+) -> Result<Option<Response<Body>>, Error> {
     if Wants::of(&head.headers) != Some(Wants::Redirect) {
         return Ok(None);
     }
 
-    Ok(front.registry().object_url(object, address_of_node(head)).await?.map(|url| {
+    Ok(http_server.registry().object_url(object, address_of_node(head)).await?.map(|url| {
         let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
         response.headers_mut().insert(header::LOCATION, headers::value(url));
         response

@@ -81,8 +81,8 @@ impl Endpoint {
         if let Some(name) = trimmed.strip_suffix("/blobs/uploads") {
             return Ok(Self::Uploads(name.parse()?));
         }
-        let (front, last) = trimmed.rsplit_once('/').ok_or(PathError::NotFound)?;
-        if let Some(name) = front.strip_suffix("/blobs/uploads") {
+        let (http_server, last) = trimmed.rsplit_once('/').ok_or(PathError::NotFound)?;
+        if let Some(name) = http_server.strip_suffix("/blobs/uploads") {
             // Only the format that this registry writes; the parser also accepts others.
             let id = Uuid::try_parse(last).ok().filter(|id| id.to_string() == last);
             return Ok(Self::Upload(name.parse()?, id.ok_or(PathError::UploadId)?));
@@ -90,13 +90,13 @@ impl Endpoint {
         if trimmed.len() != rest.len() {
             return Err(PathError::NotFound);
         }
-        if let Some(name) = front.strip_suffix("/manifests") {
+        if let Some(name) = http_server.strip_suffix("/manifests") {
             return Ok(Self::Manifest(name.parse()?, colon(last).parse()?));
         }
-        if let Some(name) = front.strip_suffix("/blobs") {
+        if let Some(name) = http_server.strip_suffix("/blobs") {
             return Ok(Self::Blob(name.parse()?, colon(last).parse()?));
         }
-        if let Some(name) = front.strip_suffix("/referrers") {
+        if let Some(name) = http_server.strip_suffix("/referrers") {
             return Ok(Self::Referrers(name.parse()?, colon(last).parse()?));
         }
         Err(PathError::NotFound)

@@ -49,7 +49,7 @@ pub(crate) async fn get(
     reference: &Reference,
     is_head: bool,
 ) -> Result<Response<Body>, Error> {
-    let registry = request.front.registry();
+    let registry = request.http_server.registry();
     let grant = request.grant(name)?;
     let fields = &request.head.headers;
     if let Some(cached) = request.cached() {
@@ -108,7 +108,7 @@ async fn get_cached(
     let body = found.body.filter(|_| !is_head && response.status() == StatusCode::OK);
     let bytes = body.as_ref().map_or(0, Bytes::len) as u64;
     if let Some(body) = body {
-        let registry = request.front.registry();
+        let registry = request.http_server.registry();
         if registry.trust().has_rule(grant)? {
             // The cache may lack the blobs that show that this is no image. Without them, it is judged as one.
             let fetch = |blob| async move { _ = proxy.store_blob(grant, image, blob).await };
@@ -129,7 +129,7 @@ async fn admit(
     response: &mut Response<Body>,
 ) -> Result<(), Error> {
     // Boxed, so that the futures of all other requests stay small.
-    let warning = Box::pin(request.front.admit((request.caller, request.origin), grant, (digest, &body))).await?;
+    let warning = Box::pin(request.http_server.admit((request.caller, request.origin), grant, (digest, &body))).await?;
     if let Some(warning) = warning {
         response.headers_mut().append(header::WARNING, warning);
     }
@@ -145,7 +145,7 @@ fn is_use(request: &Context<'_>, grant: &Grant<Pull>) -> bool {
         user_agent: fields.get(header::USER_AGENT).map_or(&[], HeaderValue::as_bytes),
         is_replication: fields.contains_key(flotilla_client::registry::SITE),
     };
-    puller.counts(&request.front.access().policy(), grant.repository())
+    puller.counts(&request.http_server.access().policy(), grant.repository())
 }
 
 /// Remembers a pull, and queues its event. There is no event if the client already has the manifest.
@@ -157,9 +157,9 @@ fn note_pull(
     response: &Response<Body>,
 ) {
     if is_use(request, grant) {
-        request.front.registry().pulls().note(grant, manifest.digest);
+        request.http_server.registry().pulls().note(grant, manifest.digest);
         if request.head.method == http::Method::GET && response.status() == StatusCode::OK {
-            request.front.registry().pulls().count(grant, manifest);
+            request.http_server.registry().pulls().count(grant, manifest);
         }
     }
     if response.status() == StatusCode::OK {
@@ -217,12 +217,16 @@ pub(crate) async fn put(
     let pushed = time_in(PUSHED, "Flotilla-Pushed")?;
     let new = NewManifest { reference, tags: tags.clone(), content_type, body, condition, pushed };
     let pulled = time_in(PULLED, "Flotilla-Pulled")?;
-    let put = request.front.registry().put_manifest(&grant, new).await?;
+    let put = request.http_server.registry().put_manifest(&grant, new).await?;
     if let Some(at_wall) = pulled {
         let pull = PastPull { digest: put.digest, at_wall };
-        let recorded =
-            past_pulls::record(&**request.front.registry().metadata(), grant.repository(), &[pull], Asked::BeforeCopy)
-                .await;
+        let recorded = past_pulls::record(
+            &**request.http_server.registry().metadata(),
+            grant.repository(),
+            &[pull],
+            Asked::BeforeCopy,
+        )
+        .await;
         recorded.map_err(registry::Error::from)?;
     }
 
@@ -272,7 +276,7 @@ pub(crate) async fn delete(
     reference: &Reference,
 ) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
-    let (registry, fields) = (request.front.registry(), &request.head.headers);
+    let (registry, fields) = (request.http_server.registry(), &request.head.headers);
     let holds = |current: Option<&Digest>| conditions::permit_write(fields, current);
     let condition: Option<Condition<'_>> = if conditions::has_any(fields) { Some(&holds) } else { None };
     let initiator = if fields.contains_key(AUTOMATIC) { Initiator::Replication } else { Initiator::Client };

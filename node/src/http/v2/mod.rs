@@ -13,8 +13,8 @@ pub(super) use uploads::CHUNK_BYTES_MIN;
 
 use super::body::{Body, RequestBody};
 use super::error::{Error, refused_write};
-use super::front::Front;
 use super::headers;
+use super::http_server::HttpServer;
 use super::ollama;
 use super::origin::Origin;
 use super::request_info;
@@ -35,25 +35,25 @@ const STALE: &str = "110 - \"the upstream does not respond or refuses requests: 
 
 /// Handles a request to an endpoint. `image` is set if its repository belongs to an upstream.
 pub(crate) async fn answer(
-    front: &Front,
+    http_server: &HttpServer,
     head: &Parts,
     (endpoint, image): (&Endpoint, Option<&Image>),
     body: &RequestBody,
     caller: &Caller,
     origin: &Origin<'_>,
 ) -> Result<Response<Body>, Error> {
-    let request = Context { front, head, body, caller, origin, endpoint, image };
+    let request = Context { http_server, head, body, caller, origin, endpoint, image };
     let is_head = head.method == Method::HEAD;
-    if endpoint.repository().is_none() && !front.admits(head, caller) {
+    if endpoint.repository().is_none() && !http_server.admits(head, caller) {
         return Err(Error::Unauthenticated);
     }
     if !matches!(endpoint, Endpoint::Base) {
-        front.enter(head, caller, endpoint.repository()).await?;
+        http_server.enter(head, caller, endpoint.repository()).await?;
     }
     if let Some(image) = image
         && !matches!(head.method, Method::GET | Method::HEAD)
     {
-        front.registry().check_local(image.repository())?;
+        http_server.registry().check_local(image.repository())?;
     }
     match (endpoint, &head.method) {
         (Endpoint::Base, &Method::GET | &Method::HEAD) => Ok(base::get()),
@@ -82,7 +82,7 @@ pub(crate) async fn answer(
         (Endpoint::Blob(name, digest), &Method::GET | &Method::HEAD) => {
             let mut response = blobs::get(&request, name, *digest, is_head).await?;
             if !is_head && ollama::asks_for_location(&head.headers) {
-                Box::pin(ollama::add_location(front, origin, caller, (name, *digest), &mut response)).await?;
+                Box::pin(ollama::add_location(http_server, origin, caller, (name, *digest), &mut response)).await?;
             }
             Ok(response)
         }
@@ -101,7 +101,7 @@ pub(crate) async fn answer(
 
 /// Data that every handler gets.
 pub(super) struct Context<'a> {
-    pub(super) front: &'a Front,
+    pub(super) http_server: &'a HttpServer,
     pub(super) head: &'a Parts,
     pub(super) body: &'a RequestBody,
     pub(super) origin: &'a Origin<'a>,
@@ -114,14 +114,14 @@ impl Context<'_> {
     /// Permission of the caller for a repository. Every handler calls this first. So only callers with write permission learn
     /// that the registry is read-only.
     pub(super) fn grant<K: Kind>(&self, repository: &RepositoryName) -> Result<Grant<K>, Error> {
-        let grant = self.front.access().policy().grant(self.caller, repository)?;
+        let grant = self.http_server.access().policy().grant(self.caller, repository)?;
         if matches!(self.head.method, Method::GET | Method::HEAD) {
             return Ok(grant);
         }
         let allow = if matches!(self.endpoint, Endpoint::Uploads(_)) { "" } else { "GET, HEAD" };
-        self.front.registry().check_write(&grant).map_err(|error| refused_write(error, allow))?;
+        self.http_server.registry().check_write(&grant).map_err(|error| refused_write(error, allow))?;
         let replicated = match super::site::replicated(&self.head.headers) {
-            Some(claimed) => self.front.sites().accept_mark(self.caller, claimed)?,
+            Some(claimed) => self.http_server.sites().accept_mark(self.caller, claimed)?,
             None => None,
         };
         Ok(grant.for_request(self.info()).replicating(replicated))
@@ -134,19 +134,19 @@ impl Context<'_> {
 
     /// Queues an event about a pull, if an endpoint wants it.
     pub(super) fn pulled(&self, content: &Pulled<'_>) {
-        if let Some(pulls) = self.front.pulls() {
+        if let Some(pulls) = self.http_server.pulls() {
             pulls.add(content, &request_info::parts(self.head, self.caller, self.origin));
         }
     }
 
     /// The requested image, if it belongs to an upstream, and the cache that has it.
     pub(super) fn cached(&self) -> Option<(&Proxy, &Image)> {
-        self.front.proxy().zip(self.image)
+        self.http_server.proxy().zip(self.image)
     }
 
     /// Repositories that the caller may list; `None` if it may not list any.
     pub(super) fn listing(&self) -> Option<Listing> {
-        self.front.access().policy().listing(self.caller)
+        self.http_server.access().policy().listing(self.caller)
     }
 }
 

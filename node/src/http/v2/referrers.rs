@@ -51,8 +51,11 @@ pub(crate) async fn list(
             found.map_err(|error| Error::Upstream(error, ErrorCode::NameUnknown))?
         }
         None => {
-            let served =
-                request.front.registry().served_referrers(&grant, &subject, filter.as_deref(), after, limit).await?;
+            let served = request
+                .http_server
+                .registry()
+                .served_referrers(&grant, &subject, filter.as_deref(), after, limit)
+                .await?;
             degraded = served.degraded;
             (served.value, false)
         }

@@ -24,12 +24,12 @@ struct Catalog<'a> {
 /// end-8: lists the tags of a repository.
 pub(crate) async fn list(request: &Context<'_>, name: &RepositoryName) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
-    let (limit, last) = page(request, TAGS_PAGE, request.front.registry().settings().tags_page)?;
+    let (limit, last) = page(request, TAGS_PAGE, request.http_server.registry().settings().tags_page)?;
     let shown = request.cached().map_or(name, |(_, image)| image.name()).clone();
     let path = request.origin.path(&format!("/v2/{shown}/tags/list"));
     let write = move |page: Page| respond(&Tags { name: shown.as_str(), tags: &page.names }, &page, limit, &path);
     let Some((proxy, image)) = request.cached() else {
-        let mut served = request.front.registry().served_tags(&grant, last.as_deref(), limit, write).await?;
+        let mut served = request.http_server.registry().served_tags(&grant, last.as_deref(), limit, write).await?;
         mark_degraded(&mut served.value, served.degraded);
         return Ok(served.value);
     };
@@ -43,9 +43,9 @@ pub(crate) async fn list(request: &Context<'_>, name: &RepositoryName) -> Result
 /// Lists the repositories.
 pub(crate) async fn catalog(request: &Context<'_>) -> Result<Response<Body>, Error> {
     let listing = request.listing().ok_or(Error::Unauthenticated)?;
-    let most = request.front.registry().settings().catalog_page;
+    let most = request.http_server.registry().settings().catalog_page;
     let (limit, last) = page(request, CATALOG_PAGE.min(most), most)?;
-    let page = request.front.registry().repositories(&listing, last.as_deref(), limit).await?;
+    let page = request.http_server.registry().repositories(&listing, last.as_deref(), limit).await?;
     Ok(respond(&Catalog { repositories: &page.names }, &page, limit, &request.origin.path("/v2/_catalog")))
 }
 

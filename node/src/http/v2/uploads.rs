@@ -12,21 +12,21 @@ pub(in crate::http) const CHUNK_BYTES_MIN: usize = 16 << 20;
 
 /// end-4a, 4b, 11: opens an upload, accepts a whole blob, or mounts one.
 pub(crate) async fn open(request: &Context<'_>, name: &RepositoryName) -> Result<Response<Body>, Error> {
-    let registry = request.front.registry();
+    let registry = request.http_server.registry();
     let grant = request.grant(name)?;
     let query = Query::of(&request.head.uri);
     if let Some(mount) = query.get("mount") {
         // An invalid digest or repository name is treated like a missing blob: an upload is opened.
         let from = query.get("from").filter(|from| !from.is_empty()).map(|from| from.parse::<RepositoryName>());
         let source = match from {
-            Some(Ok(from)) => request.grant(&request.front.stored_name(from)).ok().map(Source::Repository),
+            Some(Ok(from)) => request.grant(&request.http_server.stored_name(from)).ok().map(Source::Repository),
             Some(Err(_)) => None,
             None => request.listing().and_then(|listing| listing.everything()).map(Source::Any),
         };
         if let (Ok(digest), Some(source)) = (mount.parse::<Digest>(), source)
             && registry.mount(&source, &grant, digest).await?.is_some()
         {
-            request.front.metrics().upload_ended("mounted");
+            request.http_server.metrics().upload_ended("mounted");
             return Ok(created(request, name, &digest));
         }
     } else if let Some(digest) = query.get("digest") {
@@ -51,16 +51,16 @@ pub(crate) async fn open(request: &Context<'_>, name: &RepositoryName) -> Result
 
 /// end-13: progress of an upload.
 pub(crate) async fn status(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
-    let upload = request.front.registry().upload_status(&request.grant(name)?, id).await?;
+    let upload = request.http_server.registry().upload_status(&request.grant(name)?, id).await?;
     Ok(progress(request, StatusCode::NO_CONTENT, name, upload))
 }
 
 /// end-5: adds a chunk to an upload.
 pub(crate) async fn write(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
-    match request.front.registry().write_chunk(&grant, id, chunk(request, &grant).await?).await {
+    match request.http_server.registry().write_chunk(&grant, id, chunk(request, &grant).await?).await {
         Ok(upload) => {
-            request.front.metrics().uploaded(request.body.received());
+            request.http_server.metrics().uploaded(request.body.received());
             Ok(progress(request, StatusCode::ACCEPTED, name, upload))
         }
         Err(error) => with_progress(request, name, error),
@@ -72,7 +72,7 @@ pub(crate) async fn finish(request: &Context<'_>, name: &RepositoryName, id: Uui
     let grant = request.grant(name)?;
     let digest = Query::of(&request.head.uri).get("digest").ok_or(Error::DigestMissing)?;
     let digest = digest.parse()?;
-    match request.front.registry().finish_upload(&grant, id, digest, chunk(request, &grant).await?).await {
+    match request.http_server.registry().finish_upload(&grant, id, digest, chunk(request, &grant).await?).await {
         Ok(committed) => Ok(finished(request, name, &committed)),
         Err(error) => with_progress(request, name, error),
     }
@@ -80,8 +80,8 @@ pub(crate) async fn finish(request: &Context<'_>, name: &RepositoryName, id: Uui
 
 /// end-14: cancels an upload. Push permission is enough, even if deletes are disabled.
 pub(crate) async fn cancel(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
-    request.front.registry().cancel_upload(&request.grant(name)?, id).await?;
-    request.front.metrics().upload_ended("cancelled");
+    request.http_server.registry().cancel_upload(&request.grant(name)?, id).await?;
+    request.http_server.metrics().upload_ended("cancelled");
     let mut response = empty(StatusCode::NO_CONTENT);
     response.headers_mut().insert(headers::DOCKER_UPLOAD_UUID, headers::value(id.to_string()));
     Ok(response)
@@ -90,7 +90,7 @@ pub(crate) async fn cancel(request: &Context<'_>, name: &RepositoryName, id: Uui
 /// The request body, with its start from `Content-Range`. A header that cannot be read is ignored, as in registry:2.
 /// Fails before the first byte is read if the body could never be kept.
 async fn chunk(request: &Context<'_>, grant: &Grant<Push>) -> Result<Chunk, Error> {
-    let registry = request.front.registry();
+    let registry = request.http_server.registry();
     let length = request.body.length().unwrap_or(0);
     let length_max = registry.blob_store().object_bytes_max();
     if length > length_max {
@@ -104,8 +104,8 @@ async fn chunk(request: &Context<'_>, grant: &Grant<Push>) -> Result<Chunk, Erro
 }
 
 fn finished(request: &Context<'_>, name: &RepositoryName, committed: &Committed) -> Response<Body> {
-    request.front.metrics().uploaded(request.body.received());
-    request.front.metrics().upload_ended("committed");
+    request.http_server.metrics().uploaded(request.body.received());
+    request.http_server.metrics().upload_ended("committed");
     created(request, name, &committed.digest)
 }
 

@@ -56,7 +56,7 @@ impl Page<'_> {
     }
 
     fn is_admin(&self) -> bool {
-        self.call.front.access().policy().role(self.caller) == Role::Admin
+        self.call.http_server.access().policy().role(self.caller) == Role::Admin
     }
 
     pub(super) fn is_ticked(&self, name: &str) -> bool {

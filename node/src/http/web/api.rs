@@ -47,7 +47,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
         && matches!(target, Target::Robots(RobotAction::All | RobotAction::Rotate))
         || matches!(target, Target::Operation(operation) if operations::gives_secret(operation));
     let freshness = if gives_secret { Freshness::Now } else { Freshness::Recent };
-    let caller = call.front.caller_as_of(call.head, call.who, freshness).await;
+    let caller = call.http_server.caller_as_of(call.head, call.who, freshness).await;
     let error = match backup::fail_if_missing(async { run(call, &caller.clone()?, &target).await }).await {
         Ok(response) => return Ok(response),
         Err(error) => error,
@@ -75,7 +75,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
     };
     let wanted = target.repository().map_or_else(Resource::catalog, |name| Resource::repository(name, actions));
     let request = RefusedRequest {
-        front: call.front,
+        http_server: call.http_server,
         head: call.head,
         origin: call.origin,
         caller: caller.as_ref().ok(),
@@ -85,13 +85,13 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
 }
 
 async fn run(call: &Call<'_>, caller: &Caller, target: &Target) -> Result<Response<Body>, Error> {
-    call.front.enter(call.head, caller, target.repository()).await?;
+    call.http_server.enter(call.head, caller, target.repository()).await?;
     match target {
         Target::Stored(..) | Target::Work(_) => Err(PathError::NotFound.into()),
         Target::Read(_) | Target::Logins if !is_read(&call.head.method) => Err(Error::Method { allow: "GET, HEAD" }),
         Target::Read(read) => {
             // The state of the cluster matters most when it has no leader. Strangers are refused without a wait.
-            if !matches!(read, Read::Cluster) && call.front.access().policy().admits(caller) {
+            if !matches!(read, Read::Cluster) && call.http_server.access().policy().admits(caller) {
                 call.web.browser.confirm().await?;
             }
             call.read(caller, read, Query::of(&call.head.uri), None).await

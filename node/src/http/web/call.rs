@@ -9,7 +9,7 @@ use crate::{
     auth::{Caller, Delete, Denied, Grant, Kind, Pull, Right, Role},
     browse::{Download, Found, Selection},
     http::{
-        Front, Origin,
+        HttpServer, Origin,
         audit::{self, Act, Who},
         body::{Body, CollectError, RequestBody},
         error::{self, Error, refused_write},
@@ -44,7 +44,7 @@ pub(super) type Writer = Box<dyn FnOnce() -> Response<Body> + Send>;
 
 /// A request to the page or the API.
 pub(in crate::http) struct Call<'a> {
-    pub(super) front: &'a Front,
+    pub(super) http_server: &'a HttpServer,
     pub(super) web: &'a Web,
     pub(super) head: &'a Parts,
     pub(super) origin: &'a Origin<'a>,
@@ -78,14 +78,14 @@ impl Failure {
 
 impl<'a> Call<'a> {
     pub(in crate::http) fn new(
-        front: &'a Front,
+        http_server: &'a HttpServer,
         head: &'a Parts,
         body: &'a RequestBody,
         origin: &'a Origin<'a>,
         who: &'a Who,
     ) -> Result<Self, Error> {
-        let web = front.setup().web.as_ref().ok_or(PathError::NotFound)?;
-        Ok(Self { front, web, head, origin, who, body })
+        let web = http_server.setup().web.as_ref().ok_or(PathError::NotFound)?;
+        Ok(Self { http_server, web, head, origin, who, body })
     }
 
     /// Answers with HTML in `frame`, or without one with JSON.
@@ -97,7 +97,7 @@ impl<'a> Call<'a> {
         frame: Option<&Frame>,
     ) -> Result<Response<Body>, Error> {
         let (browser, mut selection) = (&self.web.browser, selection(query, frame.is_some())?);
-        let listing = match self.front.access().policy().listing(caller) {
+        let listing = match self.http_server.access().policy().listing(caller) {
             // An empty answer would look as if the registry had nothing.
             Some(listing) if matches!(caller, Caller::Guest(_)) && listing.scope().starts("").is_empty() => {
                 Err(Error::Parameter(
@@ -124,7 +124,7 @@ impl<'a> Call<'a> {
                     Found::Names(text) => {
                         selection.text = text;
                         let mut list = browser.repositories(&listing, folder.clone(), selection.clone()).await?;
-                        browser.add_marks(self.front.access().policy(), &mut list.repositories).await?;
+                        browser.add_marks(self.http_server.access().policy(), &mut list.repositories).await?;
                         show(caller, frame, list, move |frame, list| {
                             lists::repositories(frame, &folder, &selection, list)
                         })
@@ -143,7 +143,9 @@ impl<'a> Call<'a> {
             Read::Report(name, digest) => self.report(caller, &name, digest, query, frame).await?,
             Read::Tags(name) => {
                 let mut list = browser.tags(&self.grant(caller, &name)?, selection.clone()).await?;
-                browser.add_marks(self.front.access().policy(), std::slice::from_mut(&mut list.repository)).await?;
+                browser
+                    .add_marks(self.http_server.access().policy(), std::slice::from_mut(&mut list.repository))
+                    .await?;
                 show(caller, frame, list, move |frame, list| lists::tags(frame, &selection, list))
             }
             Read::Untagged(name) => {
@@ -172,14 +174,14 @@ impl<'a> Call<'a> {
             Read::Cluster => {
                 let (desk, failed) = (self.web.desk.clone(), |error| registry::Error::Internal(format!("{error:#}")));
                 let collection = browser.in_turn(move || desk.collection()).await?.map_err(failed)?;
-                let trash_period = self.front.registry().metadata().view()?.trash_period_ms()?;
+                let trash_period = self.http_server.registry().metadata().view()?.trash_period_ms()?;
                 let state = Cluster::new(
                     (self.web.status)().await.map_err(failed)?,
                     collection,
                     self.web.desk.known_rules().map_err(failed)?,
                 )
                 .with_trash_period(trash_period)
-                .with_untagged_removal(untagged_removal(&self.front.registry().metadata().view()?)?)
+                .with_untagged_removal(untagged_removal(&self.http_server.registry().metadata().view()?)?)
                 .with_sites(self.web.desk.known_sites().map_err(failed)?);
                 show(caller, frame, state, cluster::page)
             }
@@ -200,7 +202,7 @@ impl<'a> Call<'a> {
         let (browser, grant) = (&self.web.browser, self.grant(caller, name)?);
         let manifest = browser.manifest_body(&grant, digest).await?;
         if let Some(body) = &manifest {
-            self.front.admit((caller, self.origin), &grant, (digest, body)).await?;
+            self.http_server.admit((caller, self.origin), &grant, (digest, body)).await?;
         }
         if let Form::Page = form {
             let (document, frame, name) =
@@ -257,13 +259,13 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn grant<K: Kind>(&self, caller: &Caller, name: &RepositoryName) -> Result<Grant<K>, Error> {
-        Ok(self.front.access().policy().grant(caller, &self.front.stored_name(name.clone()))?)
+        Ok(self.http_server.access().policy().grant(caller, &self.http_server.stored_name(name.clone()))?)
     }
 
     /// Permission for a read that shows overwritten, untagged or deleted images.
     pub(super) fn former_images_grant(&self, caller: &Caller, name: &RepositoryName) -> Result<Grant<Pull>, Error> {
         let grant: Grant<Pull> = self.grant(caller, name)?;
-        match self.front.access().policy().sees_former_images(caller, grant.repository()) {
+        match self.http_server.access().policy().sees_former_images(caller, grant.repository()) {
             true => Ok(grant),
             false => Err(Denied { right: Right::Push, repository: grant.repository().clone() }.into()),
         }
@@ -272,16 +274,16 @@ impl<'a> Call<'a> {
     /// Permission to delete and undelete, if the configuration allows that in this repository.
     pub(super) fn delete_grant(&self, caller: &Caller, name: &RepositoryName) -> Result<Grant<Delete>, Error> {
         let grant = self.grant(caller, name)?;
-        self.front.registry().check_write(&grant).map_err(|error| refused_write(error, ""))?;
+        self.http_server.registry().check_write(&grant).map_err(|error| refused_write(error, ""))?;
         Ok(grant)
     }
 
     /// True if the caller may see the cluster. A token must also allow the catalog.
     pub(super) fn observes(&self, caller: &Caller) -> bool {
-        let policy = self.front.access().policy();
+        let policy = self.http_server.access().policy();
         let is_allowed = matches!(caller, Caller::User(_) | Caller::Person(_)) || policy.listing(caller).is_some();
         policy.is_open()
-            || self.front.access().asks_nobody_to_log_in()
+            || self.http_server.access().asks_nobody_to_log_in()
             || policy.role(caller) != Role::User
             || is_allowed && self.web.observers.iter().any(|observer| Some(observer.as_str()) == caller.name())
     }
@@ -350,7 +352,7 @@ impl<'a> Call<'a> {
     /// `line` gets the id of the request.
     pub(super) async fn write_audit(&self, line: impl FnOnce(&str) -> Option<Vec<u8>>) {
         let id = self.head.extensions.get::<RequestId>().map_or("", |id| &id.0);
-        if let Some(audit) = &self.front.setup().audit
+        if let Some(audit) = &self.http_server.setup().audit
             && let Some(line) = line(id)
         {
             audit.write(line).await;

@@ -72,7 +72,7 @@ impl Call<'_> {
 
     /// Admins and auditors read all findings, as in the operations of the API.
     fn sees_all_findings(&self, caller: &Caller) -> bool {
-        self.front.access().policy().role(caller) != Role::User
+        self.http_server.access().policy().role(caller) != Role::User
     }
 
     pub(super) async fn report(
@@ -84,7 +84,7 @@ impl Call<'_> {
         frame: Option<&Frame>,
     ) -> Result<Writer, Error> {
         let grant = match self.sees_all_findings(caller) {
-            true => Grant::of_operator(self.front.stored_name(name.clone()), None),
+            true => Grant::of_operator(self.http_server.stored_name(name.clone()), None),
             false => self.grant(caller, name)?,
         };
         let filter = filter(query)?;

@@ -48,7 +48,7 @@ impl Call<'_> {
         is_for_api: bool,
         frame: &Frame,
     ) -> Result<Response<Body>, Error> {
-        let caller = self.front.access().afresh(caller).await?;
+        let caller = self.http_server.access().afresh(caller).await?;
         let (all, person) = self.person(&caller)?;
         let begun = if is_for_api { all.begin_for_api(person).await } else { all.begin_for_client(person).await };
         let begun = begun.map_err(Error::from);
@@ -91,7 +91,7 @@ impl Call<'_> {
     }
 
     fn person<'c>(&self, caller: &'c Caller) -> Result<(&StoredLogins, &'c Person), Error> {
-        match (self.front.access().logins(), caller) {
+        match (self.http_server.access().logins(), caller) {
             (Some(all), Caller::Person(person)) => Ok((all, person)),
             _ => Err(Error::NoPerson),
         }

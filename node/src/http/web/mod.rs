@@ -26,7 +26,7 @@ mod users;
 
 pub(super) use call::Call;
 
-use super::{body::Body, front::Setup, headers, origin::Origin, route::Route};
+use super::{body::Body, headers, http_server::Setup, origin::Origin, route::Route};
 use crate::{admin::Desk, auth::Logins, browse::Browser};
 use flotilla_base::config::Served;
 use flotilla_proto::admin::Status;

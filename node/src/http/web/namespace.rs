@@ -8,12 +8,12 @@ use crate::{
 };
 use flotilla_proto::admin::{
     access::{ListRobots, Password},
-    keeping::{GetRetention, ListDeletedRepositories, UndoRun},
     namespaces::{
         AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace, HarborFormat,
         ListWebhooks, PlanNamespace, TestWebhook, namespace_of,
     },
     overview::ListMembers,
+    retention::{GetRetention, ListDeletedRepositories, UndoRun},
 };
 use http::Response;
 
@@ -38,7 +38,7 @@ impl Page<'_> {
             form = Form::default();
         }
         let content = self.content(name, tab).await?;
-        let policy = self.call.front.access().policy();
+        let policy = self.call.http_server.access().policy();
         let edits = policy.role(self.caller) == Role::Admin || policy.owns(self.caller, name);
         self.show(error, move |frame, failure| {
             pages::Page { frame, settings: &settings, tab, form: &form, edits }.write(&content, failure)

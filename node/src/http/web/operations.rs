@@ -53,7 +53,7 @@ impl Call<'_> {
         caller: &Caller,
         operation: Operation,
     ) -> Result<Response<Body>, Error> {
-        let limit = if self.front.access().policy().role(caller) == Role::User { LIMIT } else { ROLE_LIMIT };
+        let limit = if self.http_server.access().policy().role(caller) == Role::User { LIMIT } else { ROLE_LIMIT };
         let mut fields: Map<String, Value> = self.json_within(limit, "expected a JSON object").await?;
         fields.insert("ask".to_owned(), operation.name.into());
         let ask = serde_json::from_value(fields.into())
@@ -69,7 +69,7 @@ impl Call<'_> {
         ask: &Ask,
         auth: Option<&'static str>,
     ) -> Result<User, Error> {
-        let access = self.front.access();
+        let access = self.http_server.access();
         // Strangers are refused without a wait. For all others, a right that was just given or taken counts.
         let is_stranger = *caller == Caller::Anonymous && !access.policy().admits(caller);
         // The status matters most when there is no leader.
@@ -91,8 +91,8 @@ impl Call<'_> {
         auth: Option<&'static str>,
         explain: ExplainObstacle,
     ) -> Result<Reply, Error> {
-        let operators = self.front.operators().ok_or(PathError::NotFound)?;
-        let access = self.front.access();
+        let operators = self.http_server.operators().ok_or(PathError::NotFound)?;
+        let access = self.http_server.access();
         let is_anonymous = *caller == Caller::Anonymous;
         let user = self.sender_of(caller, &ask, auth).await?;
         match operators.answer_user(user, ask, explain).await {

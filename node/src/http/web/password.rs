@@ -58,15 +58,16 @@ impl Call<'_> {
     }
 
     async fn change_password(&self, request: ChangePassword, auth: Option<&'static str>) -> Result<(), Error> {
-        let access = self.front.access();
+        let access = self.http_server.access();
         let disabled = || auth::Error::Conflict("local users are not enabled on this registry".to_owned());
         let users = access.local_users().ok_or_else(disabled)?;
 
         let name = request.name.clone();
-        let result = users.change_password(request, self.front.client(self.head)).await.map_err(|error| match error {
-            ChangeError::NotVerified(error) => Error::from(error),
-            ChangeError::Refused(error) => Error::from(error),
-        });
+        let result =
+            users.change_password(request, self.http_server.client(self.head)).await.map_err(|error| match error {
+                ChangeError::NotVerified(error) => Error::from(error),
+                ChangeError::Refused(error) => Error::from(error),
+            });
         match &result {
             Ok(()) => self.who.is(&Caller::User(name.into())),
             Err(_) => self.who.claims_to_be(access.known_user(name).await),

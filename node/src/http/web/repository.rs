@@ -8,8 +8,8 @@ use crate::{
 use flotilla_proto::{
     admin::{
         ask::{DeleteRepository, ListImages},
-        keeping::{ListDeletedRepositories, Rollback, UndeleteRepository},
         repositories::{GetChart, GetDescription, PlanTag, SetDescription, TagImage},
+        retention::{ListDeletedRepositories, Rollback, UndeleteRepository},
     },
     browse::Repository,
     oci::{Digest, RepositoryName},
@@ -50,7 +50,7 @@ impl Page<'_> {
             }
         }
         let repository = self.repository(name).await?;
-        let runs = self.call.front.registry().metadata().view()?.has_running(name)?;
+        let runs = self.call.http_server.registry().metadata().view()?.has_running(name)?;
         self.show(error, move |frame, failure| pages::deletion(frame, &repository, runs, failure)).await
     }
 

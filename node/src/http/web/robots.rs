@@ -63,7 +63,7 @@ impl Call<'_> {
         form: Option<Query<'_>>,
         frame: &Frame,
     ) -> Result<Response<Body>, Error> {
-        let access = self.front.access();
+        let access = self.http_server.access();
         let is_admin = access.policy().role(caller) == Role::Admin;
         let (all, manager) = match access.robots() {
             Some(all) if is_admin => (all, Manager::of_admin(caller.clone())),
@@ -119,7 +119,7 @@ impl Call<'_> {
     }
 
     fn manager(&self, caller: &Caller) -> Result<(&Robots, Manager), Error> {
-        let access = self.front.access();
+        let access = self.http_server.access();
         access.robots().zip(Manager::of(&access.policy(), caller)).ok_or(Error::NoManager)
     }
 
@@ -153,7 +153,7 @@ impl Call<'_> {
         } else {
             RobotAuthority::of(&user.policy, &user.caller, &ask).ok_or(Error::NoManager)?
         };
-        Ok(authority.change(self.front.access(), ask).await?)
+        Ok(authority.change(self.http_server.access(), ask).await?)
     }
 }
 

@@ -15,13 +15,13 @@ impl Call<'_> {
         let by = caller.name().ok_or(Error::Unauthenticated)?;
         let refusal =
             "reporting running images requires the `report` permission and password authentication, not a token";
-        let scope = self.front.access().policy().scope_of(caller, Right::Report);
+        let scope = self.http_server.access().policy().scope_of(caller, Right::Report);
         let scope = scope.ok_or_else(|| registry::Error::Forbidden(refusal.to_owned()))?;
         if !is_source_name(source) {
             return Err(Error::Parameter("a source name must be at most 63 lowercase letters, digits or `._-`"));
         }
         let form = r#"expected a body like {"images": ["team/app:v1", "team/app@sha256:…"]}"#;
         let report = self.json_within((REPORT_BYTES_MAX, "the report is larger than 8 MiB"), form).await?;
-        Ok(json(&RunningImages::of(self.front.registry()).report(source, by, scope, report).await?))
+        Ok(json(&RunningImages::of(self.http_server.registry()).report(source, by, scope, report).await?))
     }
 }

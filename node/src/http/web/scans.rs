@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 
 impl Call<'_> {
     pub(super) async fn due_scan(&self, caller: &Caller) -> Result<Response<Body>, Error> {
-        let scope = self.front.access().policy().scanned_by(caller).ok_or(Error::NoScanner)?;
+        let scope = self.http_server.access().policy().scanned_by(caller).ok_or(Error::NoScanner)?;
         let wanted = self.json(r#"expected a body like {"database": "2026-01-31T08:00:00Z", "cursor": ""}"#).await?;
-        Ok(json(&self.front.registry().trust().due_scan(scope, wanted).await?))
+        Ok(json(&self.http_server.registry().trust().due_scan(scope, wanted).await?))
     }
 
     pub(super) async fn record_scan(
@@ -28,8 +28,8 @@ impl Call<'_> {
         let grant = self.grant(caller, name)?;
         let form = r#"expected a body like {"digest": "sha256:…", "database": "2026-01-31T08:00:00Z", "findings": []}"#;
         let report = self.json_within((REPORT_BYTES_MAX, "the result is larger than 8 MiB"), form).await?;
-        let scope = self.front.access().policy().scanned_by(caller);
-        let recorded = self.front.registry().trust().record_report(&grant, scope, digest, report).await?;
+        let scope = self.http_server.access().policy().scanned_by(caller);
+        let recorded = self.http_server.registry().trust().record_report(&grant, scope, digest, report).await?;
         Ok(json(&BTreeMap::from([("recorded", recorded)])))
     }
 }

@@ -88,17 +88,17 @@ impl Call<'_> {
     }
 
     fn has_passwords(&self) -> bool {
-        self.web.logins.is_some() && self.front.access().known_users().is_some()
-            || self.front.access().people().has_passwords()
+        self.web.logins.is_some() && self.http_server.access().known_users().is_some()
+            || self.http_server.access().sso().has_passwords()
     }
 
     fn provider(&self) -> Option<&Provider> {
-        self.front.access().people().provider()
+        self.http_server.access().sso().provider()
     }
 
     /// The reader whose login is in the cookie; without a valid one, an anonymous reader.
     pub(super) async fn reader(&self) -> Result<Reader, NotVerified> {
-        let (access, nobody) = (self.front.access(), Reader { caller: Caller::Anonymous, login: None });
+        let (access, nobody) = (self.http_server.access(), Reader { caller: Caller::Anonymous, login: None });
         let Some(cookie) = self.cookie(COOKIE) else { return Ok(nobody) };
         if let Some(logins) = access.logins().filter(|_| StoredLogins::is_secret(cookie)) {
             return match logins.verify_cookie(cookie).await {
@@ -125,7 +125,7 @@ impl Call<'_> {
     pub(super) async fn sign_in_with(&self, frame: &Frame, user: &str, password: &str) -> Response<Body> {
         let cookie = self.by_password(user, password).await;
         if cookie.is_err() {
-            self.who.claims_to_be(self.front.access().known_user(user.to_owned()).await);
+            self.who.claims_to_be(self.http_server.access().known_user(user.to_owned()).await);
         }
 
         let must_change = cookie.as_ref().is_err_and(|refused| *refused == refusal(MUST_CHANGE));
@@ -139,7 +139,7 @@ impl Call<'_> {
 
     /// The value and the life of the cookie for a password.
     async fn by_password(&self, user: &str, password: &str) -> Result<(String, Duration), Refusal> {
-        let (access, client) = (self.front.access(), self.front.client(self.head));
+        let (access, client) = (self.http_server.access(), self.http_server.client(self.head));
         access.ensure_caught_up().await.map_err(refusal)?;
         if let Some(person) = access.person(user, password, client, Freshness::Now).await {
             return self.begin(person.map_err(refusal)?, None).await;
@@ -153,7 +153,7 @@ impl Call<'_> {
 
     async fn begin(&self, person: Arc<Person>, callback: Option<&Callback>) -> Result<(String, Duration), Refusal> {
         self.who.is(&Caller::Person(person.clone()));
-        let begun = self.front.access().logins().ok_or_else(not_now)?.begin_for_page(&person, callback).await;
+        let begun = self.http_server.access().logins().ok_or_else(not_now)?.begin_for_page(&person, callback).await;
         let Begun { id, secret, life } = begun.map_err(|error| {
             let Failure { status, message, .. } = Failure::of(&error.into());
             (status, format!("Sign-in failed: {message}."))
@@ -194,7 +194,7 @@ impl Call<'_> {
             }
             Some(code) => {
                 let callback = Callback { secret: secret.to_owned(), state, code, issuer: query.get("iss"), url };
-                match self.front.access().sign_in(provider, &callback).await {
+                match self.http_server.access().sign_in(provider, &callback).await {
                     Ok(person) => self.begin(Arc::new(person), Some(&callback)).await,
                     Err(error) => Err(refusal_of_provider(&error)),
                 }
@@ -227,7 +227,7 @@ impl Call<'_> {
         let ways = forms::Ways {
             has_passwords: self.has_passwords(),
             provider: self.provider().map(Provider::title),
-            has_public: self.front.access().policy().admits(&Caller::Anonymous),
+            has_public: self.http_server.access().policy().admits(&Caller::Anonymous),
         };
         let (status, failure) = refusal.unzip();
         html(status.unwrap_or(StatusCode::OK), forms::sign_in(frame, &ways, failure.as_deref()))

@@ -68,7 +68,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
         here,
         has_users: call.has_users(),
         has_api: call.web.api.is_enabled(),
-        registry_contact: call.front.access().policy().contact().map(str::to_owned),
+        registry_contact: call.http_server.access().policy().contact().map(str::to_owned),
         ..Frame::default()
     };
     let mut visit = Visit { call, is_post, frame };
@@ -142,7 +142,7 @@ impl Visit<'_> {
             _ => {}
         }
         let fresh = call.web.browser.refresh().await;
-        call.front.access().ensure_caught_up().await?;
+        call.http_server.access().ensure_caught_up().await?;
         let reader = call.reader().await?;
         let caller = reader.caller.clone();
         (self.frame.user, self.frame.has_logins) = (caller.shown_name().map(Into::into), caller.login().is_some());
@@ -151,11 +151,11 @@ impl Visit<'_> {
             return Ok(call.sign_out(&mut self.frame, reader).await);
         }
         self.frame.observes = call.observes(&caller);
-        let policy = call.front.access().policy();
+        let policy = call.http_server.access().policy();
         let has_role = policy.role(&caller) != Role::User;
         self.frame.manages = policy.manages(&caller) || policy.role(&caller) == Role::Admin;
         self.frame.has_namespaces = has_role || policy.scope_of(&caller, Right::Own).is_some();
-        if has_role && let Some(operators) = call.front.operators() {
+        if has_role && let Some(operators) = call.http_server.operators() {
             self.frame.problems = Some(operators.known_problems().await.len());
         }
 
@@ -174,13 +174,13 @@ impl Visit<'_> {
             .and_then(namespace_of)
             .filter(|name| has_role || self.frame.has_namespaces && policy.owns(&caller, name))
             .map(str::to_owned);
-        call.front.enter(call.head, &caller, target.repository()).await?;
+        call.http_server.enter(call.head, &caller, target.repository()).await?;
         self.frame.stale = if let Target::Read(Read::Cluster) = target { fresh.unwrap_or_default() } else { fresh? };
         if let Some(name) = target.repository() {
             self.frame.namespace_contact = policy.contact_of(&caller, name).map(str::to_owned);
             self.check_deletes(&caller, name);
             self.frame.sees_former_images = call.former_images_grant(&caller, name).is_ok();
-            let is_writable = |grant| call.front.registry().check_write(&grant).is_ok();
+            let is_writable = |grant| call.http_server.registry().check_write(&grant).is_ok();
             self.frame.pushes = call.grant::<Push>(&caller, name).is_ok_and(is_writable) && self.frame.stale.is_none();
         }
 
@@ -225,7 +225,7 @@ impl Visit<'_> {
             Work::Admin(section) => page.admin(section).await,
             Work::OwnAccess => {
                 let access = page.ask(GetOwnAccess::default()).await?;
-                let has_password = self.call.front.access().is_local_user(caller);
+                let has_password = self.call.http_server.access().is_local_user(caller);
                 page.show(None, move |frame, _| own_access::page(frame, &access, has_password)).await
             }
             Work::EditRobot => page.edit_robot().await,

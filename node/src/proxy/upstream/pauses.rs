@@ -65,7 +65,7 @@ impl Upstream {
             other.filter(|(pause, _)| pause.repository != image.remote.as_str()).and_then(|(pause, left)| {
                 Instant::now().checked_sub(Duration::from_millis(pause.pause_ms).saturating_sub(left))
             });
-        let is_exhausted = self.note_quota(&refusal.headers) == Some(0);
+        let is_exhausted = self.record_quota(&refusal.headers) == Some(0);
         let refused = Refused { retry_after: refusal.retry_after, is_exhausted, other_since };
         // Takes effect at once, and also if the pause cannot be replicated.
         let (scope, length) = self.state.lock().limits.refuse(&image.remote, kind, refused);
@@ -110,7 +110,7 @@ impl Upstream {
             Ok(found) => found.map(|found| found.headers),
             Err(error) => error.limit().map(|refusal| refusal.headers.clone()),
         };
-        let has_none = headers.is_some_and(|headers| self.note_quota(&headers) == Some(0));
+        let has_none = headers.is_some_and(|headers| self.record_quota(&headers) == Some(0));
         self.metrics.asked(if has_none { "limited" } else { "ok" });
         has_none
     }

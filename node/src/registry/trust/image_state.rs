@@ -75,9 +75,9 @@ impl TrustService {
         let view = self.registry.metadata().view()?;
         let name = grant.repository();
         let id = view.repository(name)?.ok_or_else(|| Error::NameUnknown(name.clone()))?.id;
-        let keeping = self.registry.rules(&view, name.as_str())?;
+        let retention = self.registry.rules(&view, name.as_str())?;
         let mut state = ImageState {
-            immutable: tag.is_some_and(|tag| keeping.immutable(&view, name.as_str(), tag).is_some()),
+            immutable: tag.is_some_and(|tag| retention.immutable(&view, name.as_str(), tag).is_some()),
             ..Default::default()
         };
         if view.has_running(name.as_str())? {

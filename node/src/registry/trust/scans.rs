@@ -36,7 +36,7 @@ impl TrustService {
         let is_news =
             |last: wire::Scanning| cluster.mono >= last.heard_mono + HEARD_STEP_MS || database.0 > last.database_wall;
         if cluster.scanning.is_none_or(is_news) {
-            self.registry.change(wire::HearScanner { database_wall: database.0 }).await?;
+            self.registry.change(wire::RecordScanner { database_wall: database.0 }).await?;
         }
         let view = self.registry.metadata().view()?;
         let trust = self.clone();

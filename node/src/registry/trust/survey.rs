@@ -101,7 +101,7 @@ impl TrustService {
             let lenient = is_young.then(|| rules.for_young_images());
             match self.block(lenient.as_ref().unwrap_or(&rules), &place).await {
                 Ok(reason) if reason.is_some() != is_announced => {
-                    let note = wire::NoteBlock {
+                    let note = wire::RecordBlock {
                         repository_id: id.as_bytes().to_vec().into(),
                         digest: digest.to_bytes().into(),
                         reason: reason.unwrap_or_default(),

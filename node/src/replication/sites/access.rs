@@ -58,7 +58,7 @@ fn is_account(robot: &str, account: &str) -> bool {
 
 pub(super) fn read(view: &View, account: &str) -> Result<site::AccessCopy, Error> {
     let cluster = view.cluster()?;
-    let confirmed = cluster.keeping.is_some_and(|keeping| keeping.confirmed);
+    let confirmed = cluster.retention.is_some_and(|retention| retention.confirmed);
     let policy = view.policy()?.map(|policy| wire::Policy { confirmed, ..policy });
     let mut copy = site::AccessCopy {
         account: account.to_owned(),

@@ -19,10 +19,10 @@ fn compare_single_fates(world: &World) {
     for name in view.repositories(None, 100).unwrap() {
         let rules = world.registry.rules(&view, name.as_str()).unwrap();
         let place = (name.as_str(), &view.repository(&name).unwrap().unwrap());
-        for fate in rules.fates(&view, place, &|_| true).unwrap() {
+        for decision in rules.decisions(&view, place, &|_| true).unwrap() {
             assert_eq!(
-                format!("{:?}", rules.fates_of(&view, place, &[&fate.tag.name]).unwrap()),
-                format!("[{fate:?}]")
+                format!("{:?}", rules.fates_of(&view, place, &[&decision.tag.name]).unwrap()),
+                format!("[{decision:?}]")
             );
         }
     }
@@ -122,8 +122,9 @@ async fn a_command_spares_what_has_changed_since_it_was_made() {
     world.apply(policy).await;
     let (view, name) = (world.view(), "app".parse().unwrap());
     let repository = view.repository(&name).unwrap().unwrap();
-    let fates = world.registry.rules(&view, "app").unwrap().fates(&view, ("app", &repository), &|_| true).unwrap();
-    let tags: Vec<_> = fates.into_iter().map(|fate| fate.tag).collect();
+    let decisions =
+        world.registry.rules(&view, "app").unwrap().decisions(&view, ("app", &repository), &|_| true).unwrap();
+    let tags: Vec<_> = decisions.into_iter().map(|decision| decision.tag).collect();
     let remove = |policy_version| {
         Command::RemoveTags(wire::RemoveTags {
             policy_version,

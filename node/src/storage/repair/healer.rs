@@ -185,7 +185,7 @@ impl Healer {
             }
         }
 
-        self.primary.note_repair(&key);
+        self.primary.record_repair(&key);
         info!(object.key = segment.key, "copied an object from the second store to the first");
         Ok(true)
     }

@@ -17,7 +17,7 @@ use flotilla_metadata::{Command, MetadataStore as _, local::LocalStore, query::B
 use flotilla_proto::{
     metadata::MINIMUM_LEVEL,
     oci::{Algorithm, Digest},
-    wire::metadata::{self as wire, Segment, steer_stores::Step},
+    wire::metadata::{self as wire, Segment, update_stores::Step},
 };
 use futures_util::{StreamExt as _, stream};
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl World {
     /// 0 stands for none.
     fn record_copy(&self, id: u64) {
         let step = Some(Step::Report(wire::SecondStore { id, ..wire::SecondStore::default() }));
-        self.metadata.apply(Command::SteerStores(wire::SteerStores { step })).unwrap();
+        self.metadata.apply(Command::UpdateStores(wire::UpdateStores { step })).unwrap();
     }
 
     async fn push(&self) {

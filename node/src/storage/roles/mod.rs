@@ -230,7 +230,7 @@ impl Stores {
     }
 
     /// Reports that the archive in the primary has lost objects.
-    pub(crate) fn note_archive_damage(&self) {
+    pub(crate) fn record_archive_damage(&self) {
         self.0.archive_damage.inc();
     }
 
@@ -246,10 +246,10 @@ impl Stores {
 
     /// Reads both markers, and changes the roles if they say so.
     pub(crate) async fn refresh_roles(&self) {
-        let Some(pair) = self.pair() else { return self.note_primary(0, marker_of(&*self.0.storage).await.as_ref()) };
+        let Some(pair) = self.pair() else { return self.record_primary(0, marker_of(&*self.0.storage).await.as_ref()) };
         let (primary, secondary) = tokio::join!(marker_of(&*pair.primary), marker_of(&*pair.secondary));
         if !self.follow(&pair, primary.as_ref(), secondary.as_ref()) {
-            self.note_primary(pair.swaps, primary.as_ref());
+            self.record_primary(pair.swaps, primary.as_ref());
         }
     }
 
@@ -286,13 +286,13 @@ impl Stores {
                 }
             }
 
-            self.note_primary(pair.map_or(0, |pair| pair.swaps), marker.as_ref());
+            self.record_primary(pair.map_or(0, |pair| pair.swaps), marker.as_ref());
             return read;
         }
     }
 
     /// Remembers the marker of the store that was the primary after this number of `swaps`.
-    fn note_primary(&self, swaps: u64, marker: Option<&Marker>) {
+    fn record_primary(&self, swaps: u64, marker: Option<&Marker>) {
         let Some(marker) = marker else { return };
         let found = Roles {
             swaps,

@@ -50,7 +50,7 @@ impl BlobStore for Primary {
         }
     }
 
-    fn note_repair(&self, key: &Key) {
+    fn record_repair(&self, key: &Key) {
         self.stores.forget_damage(key);
         self.stores.repairs().inc();
     }

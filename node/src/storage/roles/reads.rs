@@ -71,7 +71,7 @@ impl Stores {
     pub(super) async fn prefer_secondary(&self, pair: &Pair, key: &Key, length: u64) -> bool {
         let found = timeout(COPY_WAIT, pair.secondary.length(key)).await;
         let has_copy = matches!(found, Ok(Ok(Some(found))) if found == length);
-        self.note_damage(key) && has_copy
+        self.record_damage(key) && has_copy
     }
 
     /// The objects that wait for their repair.
@@ -85,7 +85,7 @@ impl Stores {
     }
 
     /// Returns false if there is no room.
-    fn note_damage(&self, key: &Key) -> bool {
+    fn record_damage(&self, key: &Key) -> bool {
         let damaged = &mut self.0.read_faults.lock().damaged;
         if damaged.len() < DAMAGED_MAX {
             damaged.insert(key.clone());
@@ -120,7 +120,7 @@ impl Stores {
         // A race from an equal start says nothing about the primary: the secondary may just be nearer.
         let had_head_start = order.preferred == Side::Primary && !order.delay.is_zero();
         if is_object_at_fault {
-            self.note_damage(key);
+            self.record_damage(key);
         } else if had_head_start && matches!(answer, Ok((Side::Secondary, _))) {
             self.0.read_faults.lock().distrusted_until = Some(Instant::now() + DISTRUST);
         }
@@ -211,7 +211,7 @@ impl MirroredObject {
         let key = self.key.clone();
         let report = move |error: &Error| {
             if may_be_damage(error) {
-                stores.note_damage(&key);
+                stores.record_damage(&key);
             }
         };
         Ok(response.inspect_err(report).boxed())

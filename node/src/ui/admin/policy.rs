@@ -6,7 +6,7 @@ use crate::{
     ui::{plan, sentences, words::ago},
 };
 use flotilla_client::text::visible;
-use flotilla_proto::admin::{access::Mistake, overview::PolicyVersion};
+use flotilla_proto::admin::{access::ValidationError, overview::PolicyVersion};
 use maud::{Markup, html};
 
 /// The text in the editor.
@@ -16,7 +16,7 @@ pub(crate) struct Draft {
     pub(crate) replaces: u64,
     /// Set if the text is that of an earlier version.
     pub(crate) copy_of: Option<u64>,
-    pub(crate) mistakes: Vec<Mistake>,
+    pub(crate) mistakes: Vec<ValidationError>,
 }
 
 impl AdminPage<'_> {
@@ -27,7 +27,7 @@ impl AdminPage<'_> {
             div.buttons { button.btn.main name="action" value="plan" { "Preview changes" } }
         };
         let content = html! {
-            @for Mistake { place, problem, fix } in &draft.mistakes {
+            @for ValidationError { place, problem, fix } in &draft.mistakes {
                 p.note.bad role="alert" { (sentences::message(self.frame, &format!("{place}: {problem}; {fix}"))) }
             }
             @if let Some(version) = draft.copy_of { p.note.warn { "You are viewing version " (version) ", which is not the active policy." } }

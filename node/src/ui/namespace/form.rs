@@ -5,7 +5,7 @@ use super::{
     sections::{self, Kind, ROLES, Section},
 };
 use crate::{auth::plan::DocumentPlan, ui::Frame, warning::Warning};
-use flotilla_proto::admin::access::Mistake;
+use flotilla_proto::admin::access::ValidationError;
 use maud::{Markup, html};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ impl Form {
     }
 
     /// A mistake in the words of the form. Advice on how to write YAML is left out.
-    pub(crate) fn explain(&self, Mistake { problem, fix, .. }: &Mistake) -> String {
+    pub(crate) fn explain(&self, ValidationError { problem, fix, .. }: &ValidationError) -> String {
         let is_about_yaml = fix.contains('{');
         self.with_labels(if is_about_yaml { problem.clone() } else { format!("{problem}; {fix}") })
     }

@@ -17,8 +17,8 @@ use super::{
 use flotilla_proto::admin::{
     access::Robot,
     accounts::AccessList,
-    keeping::{DeletedRepository, Retention},
     namespaces::{Activity, GetActivity, Settings, Webhook},
+    retention::{DeletedRepository, Retention},
 };
 use maud::{Markup, html};
 

@@ -13,8 +13,8 @@ use flotilla_proto::{
     admin::{
         access::{CreateRobot, Robot},
         accounts::{AccessEntry, AccessList},
-        keeping::{DeletedRepository, Retention},
         namespaces::{Activity, EVENTS, GetActivity, HarborFormat, Webhook},
+        retention::{DeletedRepository, Retention},
     },
     browse::with_display_name,
 };

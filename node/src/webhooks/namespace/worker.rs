@@ -240,7 +240,7 @@ impl Job {
                 result: "dropped, because the receiver was away for too long".to_owned(),
             });
         }
-        metadata.change(wire::NoteDeliveries { namespace, name, id: target.id, cursor, deliveries }).await?;
+        metadata.change(wire::RecordDeliveries { namespace, name, id: target.id, cursor, deliveries }).await?;
         Ok(outcome)
     }
 }

@@ -82,10 +82,10 @@ pub(super) async fn write(
         files.insert(folder::document(name), yaml(DOCUMENT_HEAD, &document)?);
         projects.projects.insert(name.clone(), namespace.extras);
     }
-    note_logins(settings, refuse_nested_groups, &mut report);
+    record_logins(settings, refuse_nested_groups, &mut report);
 
     extend_policy(&mut policy, settings, &projects, people.admins(&mut report))?;
-    note_rules_in_force(&policy, &mut report);
+    record_rules_in_force(&policy, &mut report);
     let mut accounts = Accounts::translate(&people, secrets, &mut report);
     let summary = Summary::of(settings, &accounts);
     if let Some(earlier) = earlier.filter(|earlier| earlier.harbor == harbor.url) {
@@ -214,7 +214,7 @@ fn report_text(report: &Report) -> String {
     text + NEVER_MOVED + "\n"
 }
 
-fn note_logins(settings: &Settings, refuse_nested_groups: bool, report: &mut Report) {
+fn record_logins(settings: &Settings, refuse_nested_groups: bool, report: &mut Report) {
     report.note(folder::POLICY, "Harbor's administrators own every namespace, also those that are not from Harbor");
     if settings.has_directory() {
         report.warn(
@@ -236,7 +236,7 @@ fn note_logins(settings: &Settings, refuse_nested_groups: bool, report: &mut Rep
     }
 }
 
-fn note_rules_in_force(policy: &Value, report: &mut Report) {
+fn record_rules_in_force(policy: &Value, report: &mut Report) {
     for key in ["immutable", "retention", "quotas"].into_iter().filter(|key| policy.get(key).is_some()) {
         report.note(key, "Attention: rules of the present policy can refuse or remove copies; keep them off Harbor's projects until the move");
     }

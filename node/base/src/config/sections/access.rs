@@ -152,7 +152,7 @@ pub(super) struct Sources {
     /// A password file.
     pub(super) file: bool,
     /// A directory or an OpenID provider.
-    pub(super) people: bool,
+    pub(super) sso: bool,
     /// An external token server.
     pub(super) tokens: bool,
     pub(super) workloads: bool,
@@ -160,8 +160,8 @@ pub(super) struct Sources {
 
 impl Loader {
     pub(super) fn access(&self, sources: Sources) -> Access {
-        let (has_users, has_tokens) = (sources.file || sources.people, sources.tokens);
-        let has_logins = sources.people || sources.workloads;
+        let (has_users, has_tokens) = (sources.file || sources.sso, sources.tokens);
+        let has_logins = sources.sso || sources.workloads;
         let rules = self.access_rules();
         let is_for = |wanted: fn(&Who) -> bool| rules.iter().flatten().any(|rule| rule.who.iter().any(wanted));
         if !has_users && is_for(|who| *who != Who::Anyone) {

@@ -41,7 +41,7 @@ impl Loader {
                     headers.append(name.clone(), value);
                 }),
                 Err(Flaw::Ignored(reason)) => ignored(&mut kept, name, reason),
-                Err(Flaw::Mistake(problem)) => {
+                Err(Flaw::Invalid(problem)) => {
                     self.mistake(&format!("http.headers.{name}"), problem, "write `[value, ...]`");
                 }
             }
@@ -64,7 +64,7 @@ impl Loader {
 enum Flaw {
     /// registry:2 starts with it.
     Ignored(&'static str),
-    Mistake(&'static str),
+    Invalid(&'static str),
 }
 
 fn header(name: &str, values: &Value) -> Result<(HeaderName, Vec<HeaderValue>), Flaw> {
@@ -76,7 +76,7 @@ fn header(name: &str, values: &Value) -> Result<(HeaderName, Vec<HeaderValue>), 
     // An incomplete list in a variable must not reach browsers as a text.
     let is_torn = |text: &str| text.trim_start().starts_with(['[', '{']) && value::parse(text).is_err();
     if values.is_string() && items.iter().filter_map(Value::as_str).any(is_torn) {
-        return Err(Flaw::Mistake("the value is neither a complete list nor a single text"));
+        return Err(Flaw::Invalid("the value is neither a complete list nor a single text"));
     }
     let values = items.iter().map(text).collect::<Result<Vec<HeaderValue>, Flaw>>()?;
     let fixed = FIXED.iter().find(|(fixed, _)| *fixed == name.as_str());
@@ -93,7 +93,7 @@ fn text(value: &Value) -> Result<HeaderValue, Flaw> {
         Value::Number(number) => number.to_string(),
         Value::Bool(boolean) => boolean.to_string(),
         Value::Null => String::new(),
-        Value::Array(_) | Value::Object(_) => return Err(Flaw::Mistake("expected a list of texts")),
+        Value::Array(_) | Value::Object(_) => return Err(Flaw::Invalid("expected a list of texts")),
     };
     let value = HeaderValue::from_str(text.trim_matches([' ', '\t'])).ok().filter(|_| text.is_ascii());
     value.ok_or(Flaw::Ignored("a value has characters other than printable ASCII"))

@@ -1,6 +1,6 @@
 //! Section `auth.ldap`.
 
-use super::people::Secret;
+use super::sso::Secret;
 use crate::config::{
     address,
     key::{Key, always, keys, refused},

@@ -18,9 +18,9 @@ pub(crate) mod log;
 pub(crate) mod notifications;
 pub(crate) mod oidc;
 pub(crate) mod pages;
-pub(crate) mod people;
 pub(crate) mod proxy;
 pub(crate) mod replication;
+pub(crate) mod sso;
 pub(crate) mod stateless;
 pub(crate) mod storage;
 pub(crate) mod tls;
@@ -109,11 +109,11 @@ impl Config {
         let web = web::Web::read(loader);
         let (ldap, oidc) = (loader.ldap(), loader.oidc(web.ui.is_enabled()));
         let directory = ldap.iter().map(|ldap| ("auth.ldap", &ldap.name));
-        let people: Vec<_> = directory.chain(oidc.iter().map(|oidc| ("auth.oidc", &oidc.source.name))).collect();
-        loader.check_sources(&people, &workloads, token.is_some());
+        let sso: Vec<_> = directory.chain(oidc.iter().map(|oidc| ("auth.oidc", &oidc.source.name))).collect();
+        loader.check_sources(&sso, &workloads, token.is_some());
         let access = loader.access(access::Sources {
             file: htpasswd.is_some() || local_users.enabled,
-            people: !people.is_empty(),
+            sso: !sso.is_empty(),
             tokens: token.is_some(),
             workloads: !workloads.is_empty(),
         });

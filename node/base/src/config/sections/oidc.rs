@@ -1,6 +1,6 @@
 //! Section `auth.oidc`.
 
-use super::people::Secret;
+use super::sso::Secret;
 use crate::config::{
     ClaimTemplate, KeySource, WorkloadSource, is_safe_url,
     key::{Key, always, keys, refused},

@@ -2,7 +2,7 @@
 
 use super::http::Host;
 use crate::config::{
-    Mistake, Notice, address,
+    ConfigError, Notice, address,
     key::{self, section},
     kind::Kind as _,
     load::Loader,
@@ -104,7 +104,7 @@ impl Loader {
 pub(in crate::config) fn remove_sections_of_members(
     tree: &mut Value,
     notices: &mut Vec<Notice>,
-    mistakes: &mut Vec<Mistake>,
+    mistakes: &mut Vec<ConfigError>,
 ) {
     let is_stateless = tree.get("stateless").is_some_and(Value::is_object);
     let Some(sections) = tree.as_object_mut().filter(|_| is_stateless) else { return };
@@ -115,7 +115,7 @@ pub(in crate::config) fn remove_sections_of_members(
         if REFUSED_SECTIONS.contains(&name.as_str()) {
             let problem = "a stateless node cannot use this section: the members decide each request".to_owned();
             let fix = "remove it, or remove `stateless` if this node is a member".to_owned();
-            mistakes.push(Mistake { key: name.clone(), value: None, problem, fix });
+            mistakes.push(ConfigError { key: name.clone(), value: None, problem, fix });
         } else if is_of_members(name) {
             notices.push(Notice::ignored(name, "on a stateless node, the settings of the members count"));
         }

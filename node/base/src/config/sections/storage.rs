@@ -3,10 +3,10 @@
 use super::clouds::{Azure, Gcs};
 use crate::config::{
     Network,
+    error::without_user_info,
     key::{Key, always, ignored, refused, section},
     kind::{Kind, Wrong, size, wrong},
     load::Loader,
-    mistake::without_user_info,
     value::effective,
 };
 use serde_json::{Map, Value};

@@ -141,7 +141,7 @@ fn variables() -> impl Strategy<Value = Vec<(String, String)>> {
 }
 
 /// All output that an operator can see.
-fn said(result: &Result<Inspected, Mistakes>) -> String {
+fn said(result: &Result<Inspected, ConfigErrors>) -> String {
     match result {
         Ok(inspected) => format!("{inspected}\n{inspected:?}"),
         Err(mistakes) => format!("{mistakes}\n{mistakes:?}"),

@@ -1,13 +1,13 @@
 //! Slips that would leave the registry open, the sentence about permissions, the limits of a file, and the examples of the manual.
 
-use crate::config::{Loaded, Mistakes, from_yaml, key};
+use crate::config::{ConfigErrors, Loaded, from_yaml, key};
 use std::path::{Path, PathBuf};
 
 const BASE: &str = "storage:\n  filesystem: {rootdirectory: data}\n  delete: {enabled: true}\nhttp:\n  addr: :5000\n";
 const AUTH: &str = "auth:\n  htpasswd:\n    realm: registry\n    path: users\n";
 const RULE: &str = "- {repositories: [team/**], users: [ann], rights: [push]}\n";
 
-fn load(text: &str) -> Result<Loaded, Mistakes> {
+fn load(text: &str) -> Result<Loaded, ConfigErrors> {
     from_yaml(&format!("{BASE}{}", text.replace("AUTH\n", AUTH).replace("RULE\n", RULE)), [])
 }
 

@@ -144,7 +144,7 @@ fn a_list_that_is_no_yaml_is_what_is_meant_or_is_refused_by_its_variable() {
     let origins = |value: &str| {
         let headers = loaded("storage: filesystem", &[(NAME, value)])?.config.http.headers;
         let values = headers.get_all("access-control-allow-origin").iter();
-        Ok::<Vec<String>, Mistakes>(values.map(|value| value.to_str().unwrap().to_owned()).collect())
+        Ok::<Vec<String>, ConfigErrors>(values.map(|value| value.to_str().unwrap().to_owned()).collect())
     };
     let cases: [(&str, &[&str]); 7] = [
         ("*", &["*"]),

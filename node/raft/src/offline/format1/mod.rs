@@ -8,7 +8,7 @@ use super::Damage;
 use crate::{
     error::{Error, is_damage},
     offline,
-    replica::opened::note_store,
+    replica::opened::record_store,
     storage::{
         identity::{IdentityFile, Member},
         log::{LogStore, tail::Loss},
@@ -85,7 +85,7 @@ impl Old {
         let mut store = self.state.store.clone();
         for entry in &self.entries {
             if let EntryPayload::Normal(proposal) = &entry.payload {
-                note_store(&mut store, proposal.clone());
+                record_store(&mut store, proposal.clone());
             }
         }
         store.filter(|store| store.marked)

@@ -53,7 +53,7 @@ impl Agreement {
     }
 
     /// Records the last entry of the archive.
-    pub(crate) fn note_archived(&self, end: LogId) {
+    pub(crate) fn record_archived(&self, end: LogId) {
         *self.archived.lock() = Some(end);
         self.committed.lock().note([end]);
     }
@@ -65,7 +65,7 @@ impl Agreement {
     }
 
     /// Records the committed entries of the nodes that have this node's history.
-    pub(crate) fn note_committed(&self, heard: &BTreeMap<u64, Heard>) {
+    pub(crate) fn record_committed(&self, heard: &BTreeMap<u64, Heard>) {
         let same = heard.iter().filter(|(id, _)| !self.differs(**id));
         let committed = same.filter_map(|(_, heard)| heard.answer.committed.as_ref()).map(log_id_from_wire);
         self.committed.lock().note(committed);
@@ -137,7 +137,7 @@ impl Agreement {
     }
 
     /// Ends a round that has left out these members. Their old answers go: the age of an answer is taken for a time of silence.
-    pub(super) fn note_skipped(&self, skipped: BTreeSet<u64>) {
+    pub(super) fn record_skipped(&self, skipped: BTreeSet<u64>) {
         self.heard.lock().retain(|id, (at, _)| !skipped.contains(id) || at.elapsed() < LATELY);
         self.scope.finish_round(skipped);
     }

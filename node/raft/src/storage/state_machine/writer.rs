@@ -82,7 +82,7 @@ impl Writer {
             && let Some((entry, responder)) = entries.pop_front()
         {
             let outcomes = apply_entry(&mut state, &mut position, entry, self.shared.options.skip);
-            let outcomes = outcomes.inspect_err(|error| self.note_refusal(error))?;
+            let outcomes = outcomes.inspect_err(|error| self.record_refusal(error))?;
             replies.extend(responder.map(|responder| (responder, outcomes)));
         }
         state.position = position;
@@ -99,7 +99,7 @@ impl Writer {
     }
 
     /// Records that an entry will fail again after a restart. That is not so if it has only met the file of a failed checkpoint.
-    fn note_refusal(&self, error: &io::Error) {
+    fn record_refusal(&self, error: &io::Error) {
         if !self.shared.database().has_rejected_reads() {
             _ = self.shared.refusal.set(error.to_string());
         }

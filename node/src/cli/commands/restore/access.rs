@@ -158,7 +158,7 @@ impl Latest {
     fn limit_permissions(&self, config: &Config, state: &Restored, report: &mut Report) -> Result<()> {
         let view = state.view()?;
         let permissions = Permissions::read(&view, config.has_users())?;
-        let is_confirmed = view.cluster()?.keeping.is_some_and(|keeping| keeping.confirmed);
+        let is_confirmed = view.cluster()?.retention.is_some_and(|retention| retention.confirmed);
         drop(view);
 
         let mut policy_version = permissions.policy.version;

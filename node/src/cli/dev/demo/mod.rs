@@ -17,9 +17,9 @@ use flotilla_metadata::clock;
 use flotilla_proto::{
     admin::{
         access::{ApplyPolicy, CreateRobot},
-        keeping::GetUsage,
         namespaces::ApplyNamespace,
         ownership::{CreateNamespace, SetNamespaceQuota},
+        retention::GetUsage,
     },
     browse::Time,
     trust::Finding,

@@ -18,10 +18,10 @@ async fn without_users() -> Stage {
 #[tokio::test]
 async fn an_open_registry_takes_the_passwords_of_a_proxy_until_a_plan_says_otherwise() {
     let stage = without_users().await;
-    let steward = stage.cluster.access.steward().unwrap();
+    let management = stage.cluster.access.management().unwrap();
     let of_proxy = basic("ann", "checked by the proxy");
 
-    assert_eq!(steward.plan(OPEN).await.unwrap().warnings, [""; 0]);
+    assert_eq!(management.plan(OPEN).await.unwrap().warnings, [""; 0]);
     stage.apply(OPEN).await;
     stage.cluster.get("/v2/").await.expect(200);
     stage.get(&of_proxy, "/v2/").await.expect(200);
@@ -35,7 +35,7 @@ async fn an_open_registry_takes_the_passwords_of_a_proxy_until_a_plan_says_other
     }
 
     let without_deletes = OPEN.replace(", delete", "");
-    assert!(steward.plan(&without_deletes).await.unwrap().warnings[0].contains("a proxy passes on are rejected"));
+    assert!(management.plan(&without_deletes).await.unwrap().warnings[0].contains("a proxy passes on are rejected"));
     stage.apply(&without_deletes).await;
     stage.get(&of_proxy, "/v2/").await.expect(401);
 }

@@ -28,19 +28,19 @@ impl Stage {
     async fn document(&self, text: &str, author: Author<'_>) -> Result<Plan, Error> {
         let replaces = self.cluster.metadata.view().unwrap().document("pay").unwrap().version;
         let request = ApplyNamespace { namespace: "pay".to_owned(), text: text.to_owned(), replaces, removes: None };
-        self.cluster.access.steward().unwrap().apply_namespace(request, None, author).await
+        self.cluster.access.management().unwrap().apply_namespace(request, None, author).await
     }
 
     /// Returns the plan as text.
     async fn replace_policy(&self, text: &str) -> String {
-        let plan = self.cluster.access.steward().unwrap().plan(text).await.unwrap();
+        let plan = self.cluster.access.management().unwrap().plan(text).await.unwrap();
         self.apply(text).await;
         [plan.changes, plan.warnings].concat().join("\n")
     }
 
     async fn change_pay(&self, change: OwnershipChange) -> Result<String, Error> {
-        let steward = self.cluster.access.steward().unwrap();
-        let report = steward.apply_ownership(steward.plan_ownership("pay", change).await?, None).await?;
+        let management = self.cluster.access.management().unwrap();
+        let report = management.apply_ownership(management.plan_ownership("pay", change).await?, None).await?;
         self.is_consistent();
         let report = NamespaceChange::from(report);
         Ok([report.changes, report.warnings].concat().join("\n"))

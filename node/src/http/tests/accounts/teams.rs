@@ -81,7 +81,7 @@ impl Stage {
 
     /// Applies a policy, and returns the warnings of its plan.
     async fn change_policy(&self, text: &str) -> String {
-        let warnings = self.cluster.access.steward().unwrap().plan(text).await.unwrap().warnings;
+        let warnings = self.cluster.access.management().unwrap().plan(text).await.unwrap().warnings;
         self.apply(text).await;
         warnings.join("\n")
     }
@@ -98,13 +98,13 @@ impl Stage {
     /// The warnings about expiring secrets that a user gets.
     async fn warnings(&self, name: &str) -> String {
         let robots = self.cluster.access.robots().unwrap();
-        robots.note_uses().await.unwrap();
+        robots.record_uses().await.unwrap();
         robots.expiring(&self.manager(name).await).await.unwrap().join("\n")
     }
 
     async fn problems(&self) -> String {
         let robots = self.cluster.access.robots().unwrap();
-        robots.note_uses().await.unwrap();
+        robots.record_uses().await.unwrap();
         let leavers = self.cluster.access.leaver_problems().await.unwrap();
         [leavers.secrets, robots.problems(&self.cluster.access).await.unwrap(), robots.former_secrets_in_use()]
             .concat()
@@ -268,7 +268,7 @@ async fn secrets_have_a_limited_life_and_their_end_is_announced() {
 #[tokio::test]
 async fn a_blocked_user_of_the_password_file_is_out_and_their_secrets_are_known() {
     let stage = Stage::with_teams().await;
-    let steward = stage.cluster.access.steward().unwrap();
+    let management = stage.cluster.access.management().unwrap();
     let of_operator = basic("deploy", &stage.robot("deploy", &["pay/api:pull"]).await);
     stage.apply(&format!("{TEAMS}admins: [ann]")).await;
     stage.rotate(&user("ann"), "deploy").await.expect(200);
@@ -279,9 +279,9 @@ async fn a_blocked_user_of_the_password_file_is_out_and_their_secrets_are_known(
     let page = async |cookie: &str| stage.cluster.send(Method::GET, "/ui/-/robots", &[("cookie", cookie)], "").await;
 
     let mut block = BlockAccount { account: "anne".to_owned(), ..Default::default() };
-    assert!(steward.block(block.clone()).await.unwrap_err().to_string().contains("--force"));
+    assert!(management.block(block.clone()).await.unwrap_err().to_string().contains("--force"));
     block.account = "ann".to_owned();
-    let secrets = steward.block(block.clone()).await.unwrap().secrets;
+    let secrets = management.block(block.clone()).await.unwrap().secrets;
     let secrets: Vec<_> = secrets.iter().map(|secret| (secret.robot.as_str(), secret.is_former)).collect();
     assert_eq!(secrets, [("deploy", false), ("pay/ci", false), ("pay/ci", true)]);
     for caller in [&user("ann"), &token] {
@@ -292,9 +292,9 @@ async fn a_blocked_user_of_the_password_file_is_out_and_their_secrets_are_known(
     stage.rotate(&robot, "ci").await.expect(403);
     assert_eq!(stage.problems().await.matches("ann has lost their access").count(), secrets.len());
     let states: Vec<_> =
-        steward.accounts("").await.unwrap().accounts.into_iter().map(|account| account.state).collect();
+        management.accounts("").await.unwrap().accounts.into_iter().map(|account| account.state).collect();
     assert_eq!(states, ["blocked", "active", "active", "active"]);
-    let entries = steward.who("pay/api".parse().unwrap(), Audience::Operator).await.unwrap().entries;
+    let entries = management.who("pay/api".parse().unwrap(), Audience::Operator).await.unwrap().entries;
     let entries: Vec<_> = entries.iter().map(|entry| format!("{} {}", entry.who, entry.number.unwrap_or(0))).collect();
     assert_eq!(
         entries.join(", "),
@@ -302,11 +302,11 @@ async fn a_blocked_user_of_the_password_file_is_out_and_their_secrets_are_known(
     );
 
     block.ends_secrets = true;
-    steward.block(block).await.unwrap();
+    management.block(block).await.unwrap();
     stage.pull(&robot, "pay/api").await.expect(401);
     stage.pull(&of_operator, "pay/api").await.expect(404);
-    assert!(steward.release("ann").await.unwrap_err().to_string().contains("still has ann"));
-    steward.unblock("ann").await.unwrap();
+    assert!(management.release("ann").await.unwrap_err().to_string().contains("still has ann"));
+    management.unblock("ann").await.unwrap();
     page(&cookie).await.expect(303);
     page(&sign_in(&stage.cluster, "ann").await).await.expect(200);
     stage.is_consistent();
@@ -329,7 +329,7 @@ async fn the_secrets_of_a_removed_user_and_a_robot_without_rights_are_problems()
     let without_ann = Access::new(Policy::authenticated(), Some(passwords(&["cy"])), None);
     stage.cluster.access = Arc::new(without_ann.with_state(stage.cluster.metadata.clone(), None));
     assert_eq!(stage.problems().await.matches("ann has lost their access").count(), 2);
-    let refusal = stage.cluster.access.steward().unwrap().release("ann").await.unwrap_err();
+    let refusal = stage.cluster.access.management().unwrap().release("ann").await.unwrap_err();
     assert!(refusal.to_string().contains("a secret of the robot old that still works"));
     stage.cluster.metadata.advance(HOUR * 25).unwrap();
     assert_eq!(
@@ -347,7 +347,7 @@ async fn the_problems_of_one_team_hide_neither_a_leaver_nor_another_team() {
     }
     stage.apply("rules: [{repositories: '**', users: root, rights: pull}]").await;
     let block = BlockAccount { account: "bob".to_owned(), ..Default::default() };
-    stage.cluster.access.steward().unwrap().block(block).await.unwrap();
+    stage.cluster.access.management().unwrap().block(block).await.unwrap();
 
     let problems = stage.problems().await;
     let starts: Vec<_> = problems.lines().map(|line| &line[..15]).collect();
@@ -377,18 +377,18 @@ async fn a_rule_for_everybody_shows_an_owner_no_strangers() {
     stage
         .apply(&format!("{TEAMS}  - {{repositories: pay/api, users: ['@{{g}}', $authenticated], rights: pull}}"))
         .await;
-    let steward = stage.cluster.access.steward().unwrap();
+    let management = stage.cluster.access.management().unwrap();
 
     for (audience, sees_strangers) in [(Audience::Owner, false), (Audience::Operator, true)] {
         let repository = "pay/api".parse().unwrap();
         let check = async |user: &str| {
             let asked = json!({"user": user, "repository": "pay/api", "action": "pull"});
-            steward.check(audience, serde_json::from_value(asked).unwrap(), &repository).await
+            management.check(audience, serde_json::from_value(asked).unwrap(), &repository).await
         };
         assert_eq!(check("robot:web/layoffs").await.is_ok(), sees_strangers);
         assert_eq!(check("bob").await.unwrap().group.is_some(), sees_strangers);
 
-        let list = format!("{:?}", steward.who(repository, audience).await.unwrap().entries);
+        let list = format!("{:?}", management.who(repository, audience).await.unwrap().entries);
         assert!(list.contains("\"cy\""), "{list}");
         assert_eq!(["bob", "team-web", "layoffs"].map(|name| list.contains(name)), [sees_strangers; 3], "{list}");
     }

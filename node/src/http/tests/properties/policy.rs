@@ -187,7 +187,7 @@ async fn checks_tokens_lists_mounts_and_requests_agree_with_a_naive_evaluation()
             };
             let verdict = cluster
                 .access
-                .steward()
+                .management()
                 .unwrap()
                 .check(crate::auth::Audience::Operator, asked, &name.parse().unwrap())
                 .await

@@ -118,17 +118,20 @@ impl Site {
             }
         }
         effects.quotas.extend(rules.quotas_of(repository).into_iter().map(|quota| (quota.namespace, quota.bytes)));
-        let fates = rules.fates(&view, (repository, &view.repository(&name).unwrap().unwrap()), &|_| true).unwrap();
-        effects.goes.extend(fates.iter().map(|fate| (fate.tag.name.clone(), fate.is_due(view.mono().unwrap()))));
+        let decisions =
+            rules.decisions(&view, (repository, &view.repository(&name).unwrap().unwrap()), &|_| true).unwrap();
+        effects.goes.extend(
+            decisions.iter().map(|decision| (decision.tag.name.clone(), decision.is_due(view.mono().unwrap()))),
+        );
         effects
     }
 
     async fn apply_document(&self, text: String) -> Result<Plan, crate::auth::Error> {
-        let steward = self.stage.cluster.access.steward().unwrap();
-        let plan = steward.plan_namespace("prod", &text, Author::Operator).await.unwrap().plan;
+        let management = self.stage.cluster.access.management().unwrap();
+        let plan = management.plan_namespace("prod", &text, Author::Operator).await.unwrap().plan;
         let removes = plan.removals.and_then(|removals| removals.number);
         let request = ApplyNamespace { namespace: "prod".to_owned(), text, replaces: plan.version, removes };
-        steward.apply_namespace(request, None, Author::Operator).await
+        management.apply_namespace(request, None, Author::Operator).await
     }
 
     /// The median CPU time of the process for a request of bob. A `#` in its path becomes a new name each time.
@@ -196,18 +199,18 @@ async fn no_owner_reaches_beyond_the_namespace_or_weakens_the_policy() {
         }
     }
     site.pass(48 * HOUR);
-    let steward = site.stage.cluster.access.steward().unwrap();
+    let management = site.stage.cluster.access.management().unwrap();
     let mut changes = [0; 5];
     for _ in 0..60 {
         site.apply_document("rules: []".to_owned()).await.unwrap();
         let mut policy = writer.document(0.3);
         policy["groups"] = json!({"ops": ["bob"]});
         policy["rules"].as_array_mut().unwrap().push(json!({"repositories": "**", "users": "ann", "rights": "pull"}));
-        let plan = steward.plan(&policy.to_string()).await.unwrap();
+        let plan = management.plan(&policy.to_string()).await.unwrap();
         if !plan.mistakes.is_empty() {
             continue;
         }
-        steward
+        management
             .apply(None, &policy.to_string(), plan.version, plan.removals.and_then(|removals| removals.number))
             .await
             .unwrap();
@@ -256,11 +259,11 @@ async fn a_plan_says_which_rule_of_the_policy_overrides_that_of_an_owner() {
         site.push("prod/a", &format!("pr-{number}")).await;
     }
     let rule = |keeps: &str| format!("retention: [{{repositories: 'prod/**', tags: 'pr-*', {keeps}}}]");
-    let steward = site.stage.cluster.access.steward().unwrap();
+    let management = site.stage.cluster.access.management().unwrap();
     site.apply(&rule("last: 10")).await;
 
     for (keeps, expected) in [("last: 1", Some("rule 1 of the policy keeps 3 tags")), ("last: 20", None)] {
-        let warnings = steward.plan_namespace("prod", &rule(keeps), Author::Operator).await.unwrap().plan.warnings;
+        let warnings = management.plan_namespace("prod", &rule(keeps), Author::Operator).await.unwrap().plan.warnings;
         assert_eq!(warnings.len(), usize::from(expected.is_some()), "{warnings:?}");
         assert!(expected.is_none_or(|words| warnings[0].to_string().contains(words)), "{warnings:?}");
     }

@@ -6,7 +6,7 @@ use crate::{
     retention::running::RunningImages,
 };
 use flotilla_proto::{
-    admin::{keeping::UndeleteRepository, running},
+    admin::{retention::UndeleteRepository, running},
     metadata::GC_DELAYS,
     oci::attachment::referrers_tag,
 };
@@ -287,8 +287,8 @@ async fn a_repository_returns_within_undo_unless_it_is_purged() {
 
 /// Adopts `v1` to `v4`. `times` are those of the links of the manifest and of the tag.
 fn adopt(world: &World, times: fn(u64) -> [u64; 2]) {
-    use wire::{adopt_item::Change, steer_adoption::Step};
-    let steer = |step| world.apply_command(Command::SteerAdoption(wire::SteerAdoption { step: Some(step) }));
+    use wire::{adopt_item::Change, update_adoption::Step};
+    let steer = |step| world.apply_command(Command::UpdateAdoption(wire::UpdateAdoption { step: Some(step) }));
     steer(Step::Begin(false));
     for n in 1..5 {
         let repository = "app".to_owned();
@@ -326,8 +326,8 @@ async fn adopted_tags_age_from_the_commit_and_stay_if_their_order_is_doubtful() 
         adopt(&world, times);
         world.apply("retention: [{repositories: app, tags: '*', last: 1, pulled: 3d}]").await;
         world.pass(30 * DAY).await;
-        let step = Some(wire::steer_adoption::Step::Commit(true));
-        world.apply_command(Command::SteerAdoption(wire::SteerAdoption { step }));
+        let step = Some(wire::update_adoption::Step::Commit(true));
+        world.apply_command(Command::UpdateAdoption(wire::UpdateAdoption { step }));
         world.pass(2 * DAY).await;
         super::compare_single_fates(&world);
         assert_eq!(world.tags("app").len(), 4);

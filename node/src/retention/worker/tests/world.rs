@@ -16,7 +16,7 @@ use flotilla_metadata::{
     state::{MemoryTables, Tables, TablesError, change_cluster, invariants, keys::Table, tables::Pair},
 };
 use flotilla_proto::{
-    admin::{keeping::Removals, running::Report as Running},
+    admin::{retention::Removals, running::Report as Running},
     metadata::FEATURE_LEVEL,
     oci::{Algorithm, Digest, cosign},
 };
@@ -223,14 +223,17 @@ impl World {
 
     /// `keys` are those about what is kept.
     pub(crate) async fn plan(&self, keys: &str) -> Removals {
-        let plan = self.access.steward().unwrap().plan(&format!("rules: []\n{keys}")).await.unwrap();
+        let plan = self.access.management().unwrap().plan(&format!("rules: []\n{keys}")).await.unwrap();
         assert_eq!(plan.mistakes, []);
         plan.removals.unwrap()
     }
 
     pub(crate) async fn try_apply(&self, keys: &str, removes: Option<u64>) -> Result<(), auth::Error> {
-        let steward = self.access.steward().unwrap();
-        steward.apply(None, &format!("rules: []\n{keys}"), steward.policy().await?.version, removes).await.map(drop)
+        let management = self.access.management().unwrap();
+        management
+            .apply(None, &format!("rules: []\n{keys}"), management.policy().await?.version, removes)
+            .await
+            .map(drop)
     }
 
     pub(crate) async fn apply(&self, keys: &str) {

@@ -116,12 +116,12 @@ impl<'a> Accounts<'a> {
         let existing = project.details.repositories.iter().map(|existing| existing.name.clone());
         for repository in existing.chain([repository]) {
             let request = ListAccess { repository };
-            self.note_surplus(&registry.ask(request).await?, name, &at_harbor, &mut findings);
+            self.record_surplus(&registry.ask(request).await?, name, &at_harbor, &mut findings);
         }
         Ok(findings)
     }
 
-    fn note_surplus(&self, list: &AccessList, project: &str, at_harbor: &Rights, findings: &mut Findings) {
+    fn record_surplus(&self, list: &AccessList, project: &str, at_harbor: &Rights, findings: &mut Findings) {
         if list.count > list.entries.len() as u64 {
             findings.warnings.insert(format!("too many accounts have access to {project} to check them all"));
         }

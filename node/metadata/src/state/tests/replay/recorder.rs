@@ -147,7 +147,7 @@ impl Recorder {
     pub(super) fn guard(&self, repository: &str) -> Option<wire::Guard> {
         let cluster = self.cluster();
         let namespace = crate::state::namespaces::record_for(&self.tables, &cluster, repository).unwrap();
-        let version = cluster.keeping.unwrap_or_default().guarded_version;
+        let version = cluster.retention.unwrap_or_default().guarded_version;
         let guard = wire::Guard { version, document_version: namespace.guarded_version, ..Default::default() };
         (guard != wire::Guard::default()).then_some(guard)
     }
@@ -335,7 +335,7 @@ impl Recorder {
     }
 
     pub(super) fn undo_last_run(&mut self) {
-        let run = self.cluster().keeping.unwrap_or_default().runs;
+        let run = self.cluster().retention.unwrap_or_default().runs;
         self.request(Command::UndoRun(wire::UndoRun { run, after: Bytes::new() }));
     }
 

@@ -216,7 +216,7 @@ pub(super) fn digest_tags_in_emptied_trash(log: &mut Recorder) {
 /// The result of a scan is copied with its image, and follows it into the trash and back.
 pub(super) fn scans(log: &mut Recorder) {
     let scanned = image("scanned");
-    log.request(Command::HearScanner(wire::HearScanner { database_wall: START_WALL }));
+    log.request(Command::RecordScanner(wire::RecordScanner { database_wall: START_WALL }));
     log.push(APP, &scanned, &["v1"]);
     log.request(Command::RecordScan(wire::RecordScan {
         repository_id: log.repository_id(APP),

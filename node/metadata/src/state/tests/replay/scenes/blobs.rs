@@ -2,7 +2,7 @@
 
 use super::*;
 use flotilla_proto::metadata::{OLD_TREE, UNKNOWN_PUSH_TIME};
-use wire::{adopt_item::Change, steer_adoption::Step};
+use wire::{adopt_item::Change, update_adoption::Step};
 
 const FOREIGN_LAYER: &str = "foreign layer";
 
@@ -13,8 +13,8 @@ pub(super) fn second_upload(log: &mut Recorder) {
     log.upload(APP, "one");
 
     // `apply` itself refuses this command below its level.
-    let step = wire::steer_stores::Step::Report(wire::SecondStore { id: 1, is_whole: true, ..Default::default() });
-    log.append(None, vec![Command::SteerStores(wire::SteerStores { step: Some(step) })]);
+    let step = wire::update_stores::Step::Report(wire::SecondStore { id: 1, is_whole: true, ..Default::default() });
+    log.append(None, vec![Command::UpdateStores(wire::UpdateStores { step: Some(step) })]);
     log.upload(APP, "one");
     log.upgrade();
     log.upload(OTHER, "one");
@@ -77,7 +77,7 @@ fn adopted_item(link: String, change: Change) -> wire::AdoptItem {
 }
 
 fn steer(step: Step) -> Command {
-    Command::SteerAdoption(wire::SteerAdoption { step: Some(step) })
+    Command::UpdateAdoption(wire::UpdateAdoption { step: Some(step) })
 }
 
 fn adopt(log: &mut Recorder, config: &str, tag: Option<&str>) {

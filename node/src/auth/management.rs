@@ -31,7 +31,7 @@ use flotilla_metadata::clock;
 
 use flotilla_proto::{
     admin::{
-        access::{self, Mistake, Plan},
+        access::{self, Plan, ValidationError},
         namespaces::namespace_of,
     },
     browse::Time,
@@ -70,14 +70,14 @@ impl Audience {
 }
 
 /// Answers the requests of operators about the policy and accounts.
-pub(crate) struct Steward<'a> {
+pub(crate) struct AccessManagement<'a> {
     pub(super) access: &'a Access,
     pub(super) records: &'a Records,
     pub(super) robots: &'a Robots,
     pub(super) logins: &'a StoredLogins,
 }
 
-impl Steward<'_> {
+impl AccessManagement<'_> {
     /// The policy; before the first one, the rules of the configuration in the same form.
     pub(crate) async fn policy(&self) -> Result<access::Policy, Error> {
         let present = self.present().await?;
@@ -123,7 +123,7 @@ impl Steward<'_> {
         if plan.version != replaces {
             return Err(late());
         }
-        if let Some(Mistake { place, problem, fix }) = plan.mistakes.first() {
+        if let Some(ValidationError { place, problem, fix }) = plan.mistakes.first() {
             return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
         }
         let Some(mut record) = record else {
@@ -195,7 +195,7 @@ impl Steward<'_> {
     }
 
     fn has_source(&self, name: &str) -> bool {
-        self.access.workloads().has(name) || self.access.people().has(name)
+        self.access.workloads().has(name) || self.access.sso().has(name)
     }
 
     /// The place where a name without a source is looked up.
@@ -205,7 +205,7 @@ impl Steward<'_> {
 
     /// A hint for those who mean a user or a group of their company.
     fn prefix_advice(&self) -> String {
-        let source = self.access.people().failures().next().map(|(name, _)| name);
+        let source = self.access.sso().failures().next().map(|(name, _)| name);
         source.map(|name| format!("; names from {name} begin with `{name}:`")).unwrap_or_default()
     }
 
@@ -215,7 +215,7 @@ impl Steward<'_> {
     }
 
     fn is_from_directory(&self, name: &str) -> bool {
-        source_of(name).is_some_and(|source| self.access.people().is_directory(source))
+        source_of(name).is_some_and(|source| self.access.sso().is_directory(source))
     }
 }
 
@@ -236,7 +236,7 @@ fn compare(in_force: &wire::Policy, document: Document, text: &str) -> (Document
     if let Some(base) = outdated.filter(|_| !is_same) {
         let command =
             document.namespace.as_ref().map_or_else(|| "policy get".to_owned(), |name| format!("namespace get {name}"));
-        plan.mistakes.push(Mistake {
+        plan.mistakes.push(ValidationError {
             place: "version".to_owned(),
             problem: format!("the file was made from version {base}, but version {version} is in force"),
             fix: format!("take over what changed (flotillactl {command}), then write `version: {version}`"),

@@ -5,7 +5,7 @@ use std::fmt;
 
 /// A problem that must be fixed before the node can start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mistake {
+pub struct ConfigError {
     /// Dotted path of the key.
     pub key: String,
     /// Value of the key, with secrets masked; `None` if the key is missing.
@@ -16,7 +16,7 @@ pub struct Mistake {
     pub fix: String,
 }
 
-impl fmt::Display for Mistake {
+impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.value {
             Some(value) => write!(f, "{}: {value}", self.key)?,
@@ -28,9 +28,9 @@ impl fmt::Display for Mistake {
 
 /// All mistakes of a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mistakes(pub Vec<Mistake>);
+pub struct ConfigErrors(pub Vec<ConfigError>);
 
-impl fmt::Display for Mistakes {
+impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = self.0.len();
         write!(f, "{count} mistake{} in the configuration:", if count == 1 { "" } else { "s" })?;
@@ -41,7 +41,7 @@ impl fmt::Display for Mistakes {
     }
 }
 
-impl std::error::Error for Mistakes {}
+impl std::error::Error for ConfigErrors {}
 
 /// A setting that has no effect, or another one than written.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! `flotillactl access who`: everybody who can reach a repository.
 
-use super::{Audience, Steward, source_of};
+use super::{AccessManagement, Audience, source_of};
 use crate::auth::{
     Policy, Right,
     records::Error,
@@ -29,7 +29,7 @@ struct Search {
     list: AccessList,
 }
 
-impl Steward<'_> {
+impl AccessManagement<'_> {
     pub(crate) async fn who(&self, repository: RepositoryName, audience: Audience) -> Result<AccessList, Error> {
         self.records.view().await?;
         let mut search = Search {
@@ -40,8 +40,8 @@ impl Steward<'_> {
             list: AccessList::default(),
         };
         search.list.version = search.policy.version();
-        search.list.nested_groups = self.access.people().has_nested_groups();
-        if !self.access.people().is_empty() || !self.access.workloads().is_empty() {
+        search.list.nested_groups = self.access.sso().has_nested_groups();
+        if !self.access.sso().is_empty() || !self.access.workloads().is_empty() {
             search.list.notes.push("jobs, and people who have never logged in, are shown only by their groups and by the names in the policy".to_owned());
         }
         if self.access.has_external_tokens() {
@@ -51,11 +51,11 @@ impl Steward<'_> {
             search.list.notes.push("the robots of other teams, and the users behind `$all`, `$authenticated` and placeholders, are not listed".to_owned());
         }
         let users = self.access.users_of_file().await;
-        let people = self.access.people().clone();
+        let sso = self.access.sso().clone();
         let find = move |view: &View| {
             search.add_groups();
             search.add_robots(view)?;
-            search.add_users(view, users, |source| people.has(source))?;
+            search.add_users(view, users, |source| sso.has(source))?;
             Ok(search.list)
         };
         Ok(self.records.scan(find).await?)
@@ -159,7 +159,7 @@ impl Search {
         &mut self,
         view: &View,
         mut names: BTreeSet<String>,
-        has_people: impl Fn(&str) -> bool,
+        has_sso: impl Fn(&str) -> bool,
     ) -> Result<(), metadata::Error> {
         names.extend(
             self.policy
@@ -169,7 +169,7 @@ impl Search {
                 .map(str::to_owned),
         );
         view.each_account(|account| {
-            if source_of(account.name()).is_some_and(&has_people) && account.record.standing() != Standing::Released {
+            if source_of(account.name()).is_some_and(&has_sso) && account.record.standing() != Standing::Released {
                 names.insert(account.name().to_owned());
             }
             Ok(())
@@ -183,7 +183,7 @@ impl Search {
             if is_renamed || accounts::check(&record).is_err() && !may_return {
                 continue;
             }
-            let is_person = source_of(&name).is_none_or(&has_people);
+            let is_person = source_of(&name).is_none_or(&has_sso);
             let mut entries =
                 self.entries(&name, Identity { name: Some(&name), groups: &record.groups, is_person, members: &[] });
             for entry in &mut entries {

@@ -3,7 +3,7 @@
 //! Rules give access by patterns, and `who` answers for one repository. Repositories that the same patterns match have the same
 //! answer, so one example of each kind is enough.
 
-use super::{Audience, Steward};
+use super::{AccessManagement, Audience};
 use crate::auth::{
     Policy,
     pattern::{Template, matches},
@@ -23,7 +23,7 @@ struct Examples {
     is_complete: bool,
 }
 
-impl Steward<'_> {
+impl AccessManagement<'_> {
     pub(crate) async fn members(&self, namespace: &str, audience: Audience) -> Result<AccessList, Error> {
         self.records.view().await?;
         let policy = self.access.policy();

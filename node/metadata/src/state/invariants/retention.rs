@@ -10,10 +10,10 @@ use wire::manifest::Waits;
 
 impl Check<'_> {
     /// Checks the usage, the histories of tags, the runs of retention, the repositories in the trash and the reports.
-    pub(super) fn keeping(&mut self) -> Checked {
+    pub(super) fn retention(&mut self) -> Checked {
         let tables = self.tables;
         let cluster: wire::Cluster = get(tables, &key(Table::Cluster, &[]))?.unwrap_or_default();
-        self.usage(cluster.keeping.as_ref())?;
+        self.usage(cluster.retention.as_ref())?;
         each(tables, Table::TagHistory, &[], |fields, history: wire::TagHistory| {
             let has = |table| tables.get(&key(table, &[fields])).map(|record| record.is_some());
             self.named("S2", has(Table::Tag)? || has(Table::TrashTag)?, || "a history has no tag".to_owned());
@@ -61,7 +61,7 @@ impl Check<'_> {
     }
 
     /// After an upgrade, the counters may still lack the links from `uncounted` on.
-    fn usage(&mut self, keeping: Option<&wire::Keeping>) -> Checked {
+    fn usage(&mut self, retention: Option<&wire::RetentionState>) -> Checked {
         let (tables, mut expected) = (self.tables, BTreeMap::<String, wire::Usage>::new());
         for wire::Repository { id, name, draining, trashed, .. } in self.repositories()? {
             let mut uncounted = Tally::default();
@@ -90,7 +90,7 @@ impl Check<'_> {
                     loose += size()?;
                 }
                 let record = key(Table::Link, &[&id, digest]);
-                if is_counted(&link) && keeping.is_some_and(|it| it.uncounted.is_empty() || record < it.uncounted) {
+                if is_counted(&link) && retention.is_some_and(|it| it.uncounted.is_empty() || record < it.uncounted) {
                     bytes += size()?;
                 }
                 Ok(())

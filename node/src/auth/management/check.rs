@@ -1,6 +1,6 @@
 //! `flotillactl access check`: decides as for a request, and names the reason.
 
-use super::{Audience, Steward, source_of};
+use super::{AccessManagement, Audience, source_of};
 use crate::auth::{
     Caller, Person, Policy, Right, Workload,
     records::Error,
@@ -28,7 +28,7 @@ enum Note {
     Doubt(String),
 }
 
-impl Steward<'_> {
+impl AccessManagement<'_> {
     /// Decides as for a request of the caller to `repository`.
     pub(crate) async fn check(
         &self,
@@ -82,7 +82,7 @@ impl Steward<'_> {
             let form = "only a source brings groups; they begin with its name, like those of its users (ci:…)";
             return Err(Error::Invalid(format!("{user} cannot have the group {group}: {form}")));
         }
-        if source.is_some_and(|source| self.access.people().has(source)) {
+        if source.is_some_and(|source| self.access.sso().has(source)) {
             return self.person(user, groups).await;
         }
         if let Some(source) = source {
@@ -105,7 +105,7 @@ impl Steward<'_> {
         match self.robot(user.strip_prefix(robots::PREFIX).unwrap_or(&user), is_visible).await {
             Err(Error::Unknown(_)) if !user.starts_with(robots::PREFIX) => {
                 let text = format!("{} has no user {user}{}", self.user_sources(), self.prefix_advice());
-                let has_users = self.access.known_users().is_some() || !self.access.people().is_empty();
+                let has_users = self.access.known_users().is_some() || !self.access.sso().is_empty();
                 Ok((Caller::User(user.into()), Some(if has_users { Note::Refusal(text) } else { Note::Doubt(text) })))
             }
             found => found,
@@ -124,7 +124,7 @@ impl Steward<'_> {
 
     /// `groups` replace those of the account, unless there are none.
     async fn person(&self, name: String, groups: Vec<String>) -> Result<(Caller, Option<Note>), Error> {
-        let people = self.access.people();
+        let sso = self.access.sso();
         let account = self.records.metadata.view()?.account(&name)?;
         let unknown = || Note::Doubt("the groups of this user are not known: add them with --group".to_owned());
         let (own, note) =
@@ -133,11 +133,11 @@ impl Steward<'_> {
                     (Vec::new(), Some(Note::Refusal(format!("this account is now called {}", account.name()))))
                 }
                 Some(account) => {
-                    let refusal = people.still_accepts(&self.records.metadata.view()?, &account).err();
+                    let refusal = sso.still_accepts(&self.records.metadata.view()?, &account).err();
                     (account.record.groups, refusal.map(|reason| Note::Refusal(reason.to_string())))
                 }
                 None if !groups.is_empty() => (Vec::new(), None),
-                None if self.is_from_directory(&name) => match people.find_user(&name).await {
+                None if self.is_from_directory(&name) => match sso.find_user(&name).await {
                     Ok(Ok(person)) => (person.groups, None),
                     Ok(Err(reason)) => (Vec::new(), Some(Note::Refusal(reason))),
                     Err(_) => (Vec::new(), Some(unknown())),

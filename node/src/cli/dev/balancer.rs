@@ -22,7 +22,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 const CONNECTIONS_MAX: usize = 4096;
 const BUFFER_BYTES: usize = 128 << 10;
 
-/// Node behind the front.
+/// Node behind the load balancer.
 pub(super) struct Backend {
     http: SocketAddr,
     pub(super) ops: SocketAddr,

@@ -16,7 +16,7 @@ impl View {
 
     /// True if [`View::usage`] includes all images.
     pub fn has_usage(&self) -> Result<bool, Error> {
-        Ok(self.cluster()?.keeping.is_some_and(|keeping| keeping.uncounted.is_empty()))
+        Ok(self.cluster()?.retention.is_some_and(|retention| retention.uncounted.is_empty()))
     }
 
     /// Replicated time of the last recorded pull of a manifest or of one that it lists.

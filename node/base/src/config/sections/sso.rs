@@ -60,9 +60,9 @@ impl Loader {
     }
 
     /// Checks that these sources of people, each with its section, can be used beside the other sources.
-    pub(super) fn check_sources(&self, people: &[(&str, &String)], workloads: &[WorkloadSource], has_tokens: bool) {
+    pub(super) fn check_sources(&self, sso: &[(&str, &String)], workloads: &[WorkloadSource], has_tokens: bool) {
         let mut taken: Vec<&String> = workloads.iter().map(|source| &source.name).collect();
-        for (section, name) in people {
+        for (section, name) in sso {
             let path = format!("{section}.name");
             self.check_source_name(&path, name);
             if taken.contains(name) {

@@ -6,7 +6,7 @@
 mod robots;
 
 use super::{
-    Steward,
+    AccessManagement,
     namespaces::{ensure_room_for_document, exists, quota, required_policy, summarize},
 };
 use crate::{
@@ -127,7 +127,7 @@ pub(crate) struct OwnershipPlan {
     passing_robots: Vec<(String, wire::Robot)>,
 }
 
-impl Steward<'_> {
+impl AccessManagement<'_> {
     pub(crate) async fn plan_ownership(
         &self,
         namespace: &str,

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::admin::Desk;
 use flotilla_metadata::{Outcome, state::invariants};
-use flotilla_proto::admin::keeping::Rollback;
+use flotilla_proto::admin::retention::Rollback;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -242,7 +242,7 @@ async fn a_manifest_is_recorded_once_a_day_and_not_for_scanners() {
 #[tokio::test]
 async fn a_mistake_in_the_file_removes_nothing() {
     let stage = stage("").await;
-    let steward = stage.cluster.access.steward().unwrap();
+    let management = stage.cluster.access.management().unwrap();
     let rule = |keys: &str| format!("retention: [{{repositories: '**', {keys}}}]");
     for (keys, problem) in [
         (rule("tags: '*'"), "it keeps nothing"),
@@ -261,7 +261,7 @@ async fn a_mistake_in_the_file_removes_nothing() {
         ("ignorepulls: [$all]".to_owned(), "is not a valid name"),
         ("undo: 400d".to_owned(), "more than a year"),
     ] {
-        let mistakes = steward.plan(&format!("{OPEN}\n{keys}")).await.unwrap().mistakes;
+        let mistakes = management.plan(&format!("{OPEN}\n{keys}")).await.unwrap().mistakes;
         assert!(mistakes.len() == 1 && mistakes[0].problem.contains(problem), "{keys}: {mistakes:?}");
     }
 
@@ -271,6 +271,6 @@ async fn a_mistake_in_the_file_removes_nothing() {
         "immutable": [set], "retention": [{"repositories": "a", "tags": "*", "last": 2, "pushed": "90m", "pulled": "2w"}],
         "quotas": [{"namespace": "123", "bytes": 1_536}], "undo": "36h", "ignorepulls": "robot:a"});
     stage.apply(&document.to_string()).await;
-    let plan = steward.plan(&steward.policy().await.unwrap().text).await.unwrap();
+    let plan = management.plan(&management.policy().await.unwrap().text).await.unwrap();
     assert!(plan.mistakes.is_empty() && plan.changes.is_empty() && !plan.is_new, "{plan:?}");
 }

@@ -3,7 +3,7 @@
 //! A local user wins over every other source of the same login name, and gets all that the policy gives to that name. So a name
 //! that somebody else may have is refused ([`TakenNames`]). Added and imported users pass the same check.
 
-use super::Steward;
+use super::AccessManagement;
 use crate::auth::{
     harbor_hash::HarborHash,
     htpasswd::{COST_MAX, Entries, is_bcrypt, stamp_of},
@@ -85,7 +85,7 @@ impl TakenNames {
     }
 }
 
-impl Steward<'_> {
+impl AccessManagement<'_> {
     /// Fails unless local users are enabled. Waits for all earlier changes.
     async fn local_users(&self) -> Result<&LocalUsers, Error> {
         let disabled = "local users are not enabled: set auth.local.enabled on all nodes (docs/users.md)";
@@ -289,8 +289,8 @@ impl Steward<'_> {
             return Some(format!("the account {account} has the same login name"));
         }
 
-        let people = self.access.people();
-        match people.find_user(&people.directory_name(name)?).await {
+        let sso = self.access.sso();
+        match sso.find_user(&sso.directory_name(name)?).await {
             Ok(Ok(person)) => Some(format!("the LDAP user {} logs in as {name}, and would be locked out", person.name)),
             Ok(Err(_absent)) => None,
             Err(error) => Some(format!("LDAP cannot be asked if it has a user {name} ({error:#})")),

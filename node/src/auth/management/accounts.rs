@@ -1,8 +1,8 @@
 //! `flotillactl account`: shows and blocks the accounts of people, and releases their names.
 
-use super::{Steward, source_of};
+use super::{AccessManagement, source_of};
 use crate::auth::{
-    NotVerified, Obstacle, People,
+    NotVerified, Obstacle, Sso,
     left_behind::{self, is_known_as},
     records::Error,
     robots,
@@ -21,12 +21,12 @@ use flotilla_proto::{
 /// Longest name, and longest reason for a block, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
 
-impl Steward<'_> {
+impl AccessManagement<'_> {
     /// The accounts whose names contain `text`.
     pub(crate) async fn accounts(&self, text: &str) -> Result<Accounts, Error> {
         self.records.view().await?;
         let mut users = self.access.users_of_file().await;
-        let people = self.access.people().clone();
+        let sso = self.access.sso().clone();
         let text = text.to_lowercase();
         let find = move |view: &View| {
             let mut list = Accounts::default();
@@ -38,7 +38,7 @@ impl Steward<'_> {
                     .map(String::as_str)
                     .chain([account.name(), &account.record.display_name]);
                 if names.any(|name| name.to_lowercase().contains(&text)) {
-                    list.accounts.push(describe(view, &people, &account, is_in_file)?);
+                    list.accounts.push(describe(view, &sso, &account, is_in_file)?);
                 }
                 Ok(())
             };
@@ -60,8 +60,8 @@ impl Steward<'_> {
         let account = self.find(name).await?;
         let is_in_file = self.access.is_in_file(&account.key).await;
         let view = self.records.metadata.view()?;
-        let people = self.access.people();
-        let mut details = Details { account: describe(&view, people, &account, is_in_file)?, ..Default::default() };
+        let sso = self.access.sso();
+        let mut details = Details { account: describe(&view, sso, &account, is_in_file)?, ..Default::default() };
         let identity = Identity { name: Some(account.name()), groups: &account.record.groups, ..Identity::default() };
         details.groups = self.access.policy().rules().groups(identity).cloned().collect();
         details.logins = self.logins.describe(&view, open_logins(&view, &account.record)?)?.logins;
@@ -75,7 +75,7 @@ impl Steward<'_> {
             && !super::users::is_removed(&account.record)
         {
             details.notes.push("no one is known by this name, so check it with `flotillactl access test`".to_owned());
-        } else if let Some(provider) = people.provider()
+        } else if let Some(provider) = sso.provider()
             && !details.logins.is_empty()
             && !self.is_from_directory(account.name())
             && !provider.can_review(&view, &account.key)?
@@ -119,7 +119,7 @@ impl Steward<'_> {
 
     /// Returns the key of the new account. With an id, its block follows a rename.
     async fn register_from_directory(&self, name: &str) -> Result<String, Error> {
-        let found = self.access.people().find_user(name).await;
+        let found = self.access.sso().find_user(name).await;
         let found = found.unwrap_or_else(|error| Err(format!("the directory cannot be asked: {error:#}")));
         let person = found.map_err(|reason| Obstacle::UnknownDirectoryUserToBlock { reason })?;
 
@@ -208,7 +208,7 @@ impl Steward<'_> {
     /// True if a source of this node could give the name to a person.
     fn could_log_in(&self, name: &str) -> bool {
         let has_source =
-            source_of(name).map_or(self.access.known_users().is_some(), |source| self.access.people().has(source));
+            source_of(name).map_or(self.access.known_users().is_some(), |source| self.access.sso().has(source));
         has_source
             && (1..=TEXT_BYTES_MAX).contains(&name.len())
             && !name.contains(|letter: char| letter == '*' || letter.is_control())
@@ -259,14 +259,9 @@ fn bound_names(view: &View, source: &str) -> Result<Vec<String>, metadata::Error
     Ok(names)
 }
 
-fn describe(
-    view: &View,
-    people: &People,
-    account: &Account,
-    is_in_file: bool,
-) -> Result<accounts::Account, metadata::Error> {
+fn describe(view: &View, sso: &Sso, account: &Account, is_in_file: bool) -> Result<accounts::Account, metadata::Error> {
     let record = &account.record;
-    let (state, reason) = match (&record.block, people.still_accepts(view, account)) {
+    let (state, reason) = match (&record.block, sso.still_accepts(view, account)) {
         (Some(block), _) => ("blocked", block.reason.clone()),
         _ if is_in_file => ("active", String::new()),
         _ if record.standing() == Standing::Released => ("released", String::new()),

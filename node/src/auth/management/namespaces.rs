@@ -1,7 +1,7 @@
 //! Reads, plans and applies the document of a namespace.
 
 use super::{
-    Steward, WARNINGS_MAX, compare,
+    AccessManagement, WARNINGS_MAX, compare,
     warnings::{about_patterns, loss},
 };
 use crate::{
@@ -21,7 +21,7 @@ use flotilla_base::config::whole_yaml;
 use flotilla_metadata::{self as metadata, View, clock};
 use flotilla_proto::{
     admin::{
-        access::{Mistake, Plan},
+        access::{Plan, ValidationError},
         namespaces::{ApplyNamespace, Settings, namespace_of},
     },
     browse::Time,
@@ -54,7 +54,7 @@ pub(crate) struct Planned {
     policy_version: u64,
 }
 
-impl Steward<'_> {
+impl AccessManagement<'_> {
     pub(crate) async fn namespace(&self, name: &str) -> Result<Settings, Error> {
         let view = self.records.view().await?;
         let stored = view.document(name)?;
@@ -151,7 +151,7 @@ impl Steward<'_> {
         if plan.version != replaces {
             return Err(late());
         }
-        if let Some(Mistake { place, problem, fix }) = plan.mistakes.first() {
+        if let Some(ValidationError { place, problem, fix }) = plan.mistakes.first() {
             return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
         }
         let Some(record) = record.filter(|_| plan.is_new) else {
@@ -221,7 +221,7 @@ fn check_limits(policy: &wire::Policy, in_force: &wire::Policy, next: &wire::Pol
         if in_force.rules.contains(rule) {
             plan.warnings.push(Warning::about_name(ANYONE, format!("in rule {number} has no effect: {problem}")));
         } else {
-            plan.mistakes.push(Mistake {
+            plan.mistakes.push(ValidationError {
                 place: format!("rule {number}"),
                 problem: problem.to_owned(),
                 fix: "use `$authenticated`, or ask an operator for `owners.public`".to_owned(),
@@ -238,7 +238,7 @@ fn check_limits(policy: &wire::Policy, in_force: &wire::Policy, next: &wire::Pol
 }
 
 /// Limits what a document can add to the requests of other teams. One that was stored with more may stay as large as it is.
-fn check_cost(in_force: &wire::Policy, next: &wire::Policy) -> Option<Mistake> {
+fn check_cost(in_force: &wire::Policy, next: &wire::Policy) -> Option<ValidationError> {
     let patterns =
         |document: &wire::Policy| BTreeSet::from_iter(document.rules.iter().flat_map(|rule| &rule.repositories)).len();
     let placeholders = |document: &wire::Policy| -> usize {
@@ -248,7 +248,8 @@ fn check_cost(in_force: &wire::Policy, next: &wire::Policy) -> Option<Mistake> {
         users.chain(repositories).map(|text| text.matches('{').count()).sum()
     };
 
-    let mistake = |problem: String, fix: &str| Mistake { place: "rules".to_owned(), problem, fix: fix.to_owned() };
+    let mistake =
+        |problem: String, fix: &str| ValidationError { place: "rules".to_owned(), problem, fix: fix.to_owned() };
     if patterns(next) > PATTERNS_MAX.max(patterns(in_force)) {
         return Some(mistake(
             format!("they name more than {PATTERNS_MAX} different repositories"),
@@ -271,8 +272,8 @@ fn may_remove_more(in_force: &wire::Policy, next: &wire::Policy) -> bool {
 }
 
 /// For an owner who may not delete. The rules in force can stay as they are, or go altogether.
-fn refuse_retention(in_force: &wire::Policy, next: &wire::Policy) -> Option<Mistake> {
-    (!retention(next).is_empty() && may_remove_more(in_force, next)).then(|| Mistake {
+fn refuse_retention(in_force: &wire::Policy, next: &wire::Policy) -> Option<ValidationError> {
+    (!retention(next).is_empty() && may_remove_more(in_force, next)).then(|| ValidationError {
         place: "retention".to_owned(),
         problem: "deletes are disabled in this registry, so owners cannot change what retention removes".to_owned(),
         fix: "ask an operator to apply this, or to set `storage.delete.enabled`".to_owned(),

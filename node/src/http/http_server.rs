@@ -27,7 +27,7 @@ use tokio::sync::watch;
 
 /// The public HTTP server. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Front(Arc<Inner>, Remotes);
+pub(crate) struct HttpServer(Arc<Inner>, Remotes);
 
 /// The components that can be replaced while the server runs.
 #[derive(Clone)]
@@ -36,7 +36,7 @@ struct Remotes {
     pulls: Option<Pulls>,
 }
 
-/// Components and settings of a [`Front`].
+/// Components and settings of a [`HttpServer`].
 pub(crate) struct Setup {
     /// The operations of the registry.
     pub registry: Registry,
@@ -101,7 +101,7 @@ struct Inner {
     requests: AtomicU64,
 }
 
-impl Front {
+impl HttpServer {
     /// Creates the server from its components. It names `cluster_id` to clients that ask.
     pub(crate) fn new(
         mut setup: Setup,
@@ -149,7 +149,7 @@ impl Front {
         self.0.cluster_id.as_deref()
     }
 
-    /// All components and settings, except for [`Front::proxy`] and [`Front::pulls`].
+    /// All components and settings, except for [`HttpServer::proxy`] and [`HttpServer::pulls`].
     pub(super) fn setup(&self) -> &Setup {
         &self.0.setup
     }
@@ -193,7 +193,7 @@ impl Front {
         head.extensions.get::<Client>().map(|client| client.0).filter(|_| self.0.setup.origins.know_clients())
     }
 
-    /// Like [`Front::caller`], with the age that the directory's answer about a password may have.
+    /// Like [`HttpServer::caller`], with the age that the directory's answer about a password may have.
     pub(super) async fn caller_as_of(
         &self,
         head: &Parts,
@@ -221,7 +221,7 @@ impl Front {
         cached.unwrap_or(name)
     }
 
-    /// Applies [`Front::stored_name`] to the permissions of a token, because clients and token servers use any name.
+    /// Applies [`HttpServer::stored_name`] to the permissions of a token, because clients and token servers use any name.
     pub(super) fn rename(&self, resources: &mut [Resource]) {
         for resource in resources.iter_mut().filter(|resource| resource.kind == "repository") {
             if let Ok(name) = resource.name.parse() {

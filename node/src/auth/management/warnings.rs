@@ -3,7 +3,7 @@
 //! Every retention or immutability pattern that matches nothing is reported. A pattern in permissions, including those
 //! of `robot create`, is reported only if the suggested glob would match.
 
-use super::{Steward, WARNINGS_MAX, source_of};
+use super::{AccessManagement, WARNINGS_MAX, source_of};
 use crate::{
     auth::{
         Right,
@@ -30,7 +30,7 @@ const PARALLEL: usize = 8;
 /// Maximum number of warnings about robots.
 const ROBOT_WARNINGS_MAX: usize = 50;
 
-impl Steward<'_> {
+impl AccessManagement<'_> {
     pub(super) async fn warnings(&self, document: &Document) -> Result<Vec<Warning>, Error> {
         let exempt = document.trust.rules.iter().flat_map(|rule| &rule.exempt);
         let ignored =
@@ -62,7 +62,7 @@ impl Steward<'_> {
         let policy = document.namespace.as_ref().map(|_| self.records.metadata.view()?.policy()).transpose()?.flatten();
         let groups = policy.as_ref().map_or(&document.groups, |policy| &policy.groups);
         let groups: BTreeSet<&str> = groups.iter().map(|group| group.name.as_str()).collect();
-        let mut people = Vec::new();
+        let mut sso = Vec::new();
         for name in names.into_iter().filter(|name| !name.starts_with('$')) {
             let group = name.strip_prefix('@');
             let Some(template) = Template::of_callers(group.unwrap_or(name)) else { continue };
@@ -73,7 +73,7 @@ impl Steward<'_> {
                 .then(|| {
                     "there is no such robot account; a team's robot account has a name like `robot:pay/ci`".to_owned()
                 }),
-                (Some(source), _) if self.access.people().is_directory(source) => (name.to_lowercase() != *name
+                (Some(source), _) if self.access.sso().is_directory(source) => (name.to_lowercase() != *name
                     || name.contains('='))
                 .then(|| "names from the directory are in lower case, and are not whole DNs".to_owned()),
                 (Some(source), _) => (!source.contains('{') && !self.has_source(source))
@@ -88,9 +88,9 @@ impl Steward<'_> {
             match flaw {
                 Some(flaw) => warnings.push(Warning::about_name(name, format!("matches no one: {flaw}"))),
                 None if template.as_literal().is_some()
-                    && source.is_some_and(|source| self.access.people().has(source)) =>
+                    && source.is_some_and(|source| self.access.sso().has(source)) =>
                 {
-                    people.push(name)
+                    sso.push(name)
                 }
                 None if name.ends_with("/{any}") && name.contains("refs/") => warnings.push(Warning::about_name(
                     name,
@@ -99,7 +99,7 @@ impl Steward<'_> {
                 None => {}
             }
         }
-        warnings.extend(self.people_warnings(people).await?);
+        warnings.extend(self.people_warnings(sso).await?);
         warnings.truncate(WARNINGS_MAX - ROBOT_WARNINGS_MAX);
         Ok(warnings)
     }
@@ -136,11 +136,11 @@ impl Steward<'_> {
     }
 
     async fn look_up(&self, name: &str) -> anyhow::Result<Option<Warning>> {
-        let people = self.access.people();
+        let sso = self.access.sso();
         let flaw = match name.strip_prefix('@') {
-            Some(group) => (people.count_groups(group).await? == 0)
+            Some(group) => (sso.count_groups(group).await? == 0)
                 .then(|| "the directory has no such group among those that the registry uses".to_owned()),
-            None => people.find_user(name).await?.err(),
+            None => sso.find_user(name).await?.err(),
         };
         Ok(flaw.map(|flaw| Warning::about_name(name, format!("matches no one: {flaw}"))))
     }

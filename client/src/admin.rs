@@ -1,4 +1,4 @@
-//! Operator API: JSON requests (`flotilla_proto::admin::ask`) over the Unix socket in a node's data directory, to its cluster
+//! Operator API: JSON requests (`flotilla_proto::admin::requests`) over the Unix socket in a node's data directory, to its cluster
 //! port with mutual TLS, or to the public port with a login.
 
 mod api;
@@ -10,7 +10,7 @@ pub use requests::*;
 use crate::http::{Client, Settings};
 use crate::text::pem;
 use bytes::Bytes;
-use flotilla_proto::admin::ask;
+use flotilla_proto::admin::requests::{AdminRequest, Request as Operation};
 use flotilla_proto::wire::cluster::{OperatorRequest, operator_client::OperatorClient};
 use http::Request;
 use std::{
@@ -118,11 +118,17 @@ impl Node {
     ///
     /// # Errors
     /// If the node cannot be reached, rejects the request, or sends a response that this version cannot read.
-    pub async fn ask<R: ask::Request>(&self, request: R) -> Result<R::Answer, Error> {
-        let ask = request.into();
-        let json = || serde_json::to_vec(&ask).map(Bytes::from).map_err(|error| Error::Answer(error.into()));
+    pub async fn ask<R: Operation>(&self, request: R) -> Result<R::Answer, Error> {
+        let request: AdminRequest = request.into();
+        let json = || serde_json::to_vec(&request).map(Bytes::from).map_err(|error| Error::Answer(error.into()));
         let (status, body) = match self {
-            Self::Api(api) => api.ask(&ask).await?,
+            Self::Api(api) => {
+                if !R::IS_PUBLIC {
+                    let text = "this needs the socket or the cluster port of a node, not its public port".to_owned();
+                    return Err(Error::Refused { status: http::StatusCode::FORBIDDEN.as_u16(), text });
+                }
+                api.ask(R::NAME, &request).await?
+            }
             Self::Socket(path) => ask_socket(path, json()?).await?,
             Self::Port(port) => ask_port(port, json()?).await?,
         };

@@ -763,7 +763,7 @@ pub struct Joined {
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
 }
-/// Request of an operator (`proto/src/admin/ask.rs`) and its response, in the same format as on the socket in the data directory.
+/// Request of an operator (`proto/src/admin/requests.rs`) and its response, in the same format as on the socket in the data directory.
 /// Only accepted with mutual TLS. `status` is an HTTP status; from 400 on, the response is `{"error": "…"}`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OperatorRequest {

@@ -4,6 +4,7 @@
 
 mod access;
 mod accidents;
+mod admin_audit;
 mod adoption;
 mod alerts;
 mod audit;

@@ -1,7 +1,7 @@
 //! Operator commands for garbage collection, with the real programs: pause, explain, collect, undelete and verify.
 
 use flotilla_client::admin;
-use flotilla_proto::admin::ask::GetVerification;
+use flotilla_proto::admin::requests::GetVerification;
 use flotilla_tests::{
     bucket::Store,
     churn::gc_status,

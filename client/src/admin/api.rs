@@ -3,7 +3,7 @@
 use super::Error;
 use crate::Registry;
 use bytes::Bytes;
-use flotilla_proto::admin::{ask::Ask, operations::PATH};
+use flotilla_proto::admin::requests::{AdminRequest, OPERATIONS_PATH};
 use http::{Method, StatusCode, header};
 use serde_json::Value;
 
@@ -17,17 +17,12 @@ impl Api {
         Self(registry)
     }
 
-    pub(super) async fn ask(&self, ask: &Ask) -> Result<(u16, Bytes), Error> {
-        let operation = ask.operation();
-        if !operation.is_public() {
-            let text = "this needs the socket or the cluster port of a node, not its public port".to_owned();
-            return Err(Error::Refused { status: StatusCode::FORBIDDEN.as_u16(), text });
-        }
-        let mut json = serde_json::to_value(ask).map_err(|error| Error::Answer(error.into()))?;
+    pub(super) async fn ask(&self, name: &str, request: &AdminRequest) -> Result<(u16, Bytes), Error> {
+        let mut json = serde_json::to_value(request).map_err(|error| Error::Answer(error.into()))?;
         if let Some(fields) = json.as_object_mut() {
             fields.remove("ask");
         }
-        let path = format!("{PATH}{}", operation.name);
+        let path = format!("{OPERATIONS_PATH}{name}");
         let headers = [(header::CONTENT_TYPE, "application/json")];
         let answer =
             self.0.raw(Method::POST, &path, &headers, Bytes::from(json.to_string())).await.map_err(Error::Broken)?;

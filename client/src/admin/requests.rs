@@ -3,7 +3,9 @@
 use super::{Error, Node};
 use flotilla_proto::admin::{
     Collect, Collected, Collection, Deleted, Status, Undeleted, Verification, Why,
-    ask::{DeleteRepository, Explain, GetCollection, GetStatus, GetTrash, GetVerification, SetCollection, Undelete},
+    requests::{
+        DeleteRepository, Explain, GetCollection, GetStatus, GetTrash, GetVerification, SetCollection, Undelete,
+    },
 };
 
 /// Status of the node; with `hash`, also a hash of its whole state.

@@ -1,11 +1,8 @@
 //! Repositories and images that operators name, and refusals that say what to try.
 
-use anyhow::{Result, bail};
+use super::error::{Error, Result, refuse};
 use flotilla_metadata::{View, query::RepositoryId};
-use flotilla_proto::{
-    admin::Refused,
-    oci::{Digest, DigestPrefix, ImageName, RepositoryName, Selector},
-};
+use flotilla_proto::oci::{Digest, DigestPrefix, ImageName, RepositoryName, Selector};
 use std::{collections::BTreeSet, fmt::Display, str::FromStr};
 
 /// Number of repositories in which the beginning of a digest is completed.
@@ -13,11 +10,20 @@ const SEARCHED_MAX: usize = 100;
 
 /// Parses a text that should be `what`.
 pub(super) fn parse<T: FromStr<Err: Display>>(text: &str, what: &str) -> Result<T> {
-    Ok(text.parse().map_err(|error| Refused(format!("{text:?} is not a valid {what}: {error}")))?)
+    text.parse().map_err(|error| Error::Refused(format!("{text:?} is not a valid {what}: {error}")))
 }
 
 pub(super) fn repository_name(name: &str) -> Result<RepositoryName> {
     parse(name, "repository name")
+}
+
+pub(super) fn namespace(namespace: &str) -> Result<&str> {
+    if namespace.contains('/') || repository_name(namespace).is_err() {
+        refuse!(
+            "{namespace:?} is not a namespace: write the part of a repository's name before its first slash, in lower case"
+        );
+    }
+    Ok(namespace)
 }
 
 /// The id of a repository that must exist.
@@ -34,7 +40,7 @@ pub(super) fn repository(view: &View, name: &RepositoryName) -> Result<Repositor
         Some(shorter) if view.repository(&shorter)?.is_some() => format!("did you mean {shorter}?"),
         _ => "`flotillactl repository list` shows all".to_owned(),
     };
-    bail!(Refused(format!("there is no repository {name}; {advice}")))
+    Err(Error::NoRepository { name: name.clone(), advice: Some(advice) })
 }
 
 /// The digest of an image that must exist.
@@ -48,10 +54,10 @@ pub(super) fn image(view: &View, image: &ImageName) -> Result<Digest> {
     };
     match found {
         Some(digest) => Ok(digest),
-        None if is_deleted => bail!(Refused(format!(
+        None if is_deleted => refuse!(
             "{image} is deleted; `flotillactl undelete {image}` restores it, and `flotillactl trash {name}` shows its digest"
-        ))),
-        None => bail!(no_image(image)),
+        ),
+        None => Err(no_image(image)),
     }
 }
 
@@ -62,11 +68,11 @@ pub(super) fn reachable_image(view: &View, image: &ImageName, prefix: &DigestPre
     for digest in view.manifests_like(id, prefix)? {
         reachable.extend(view.is_reachable_by_tag(id, &digest)?.then_some(digest));
     }
-    Ok(only(prefix, reachable)?.ok_or_else(|| no_image(image))?)
+    only(prefix, reachable)?.ok_or_else(|| no_image(image))
 }
 
-fn no_image(image: &ImageName) -> Refused {
-    Refused(format!("there is no image {image}; `flotillactl tags {}` shows the tags", image.repository))
+fn no_image(image: &ImageName) -> Error {
+    Error::Refused(format!("there is no image {image}; `flotillactl tags {}` shows the tags", image.repository))
 }
 
 /// Like [`image`], but the digest may also be that of a blob or of a deleted image.
@@ -92,7 +98,7 @@ pub(super) fn anywhere(view: &View, prefix: &DigestPrefix) -> Result<Option<Dige
 fn only(prefix: &DigestPrefix, found: Vec<Digest>) -> Result<Option<Digest>> {
     let mut found = BTreeSet::from_iter(found);
     if found.len() > 1 {
-        bail!(Refused(format!("several digests begin with {prefix}: write more of its digits")));
+        refuse!("several digests begin with {prefix}: write more of its digits");
     }
     Ok(found.pop_first())
 }

@@ -1,6 +1,6 @@
 //! Unix socket for operators in the data directory (mode 0600). It serves `POST /` with a JSON request over HTTP/1.
 
-use super::Asker;
+use super::Operator;
 use bytes::Bytes;
 use flotilla_base::lifecycle::Lifecycle;
 use http::{Request, Response, StatusCode, header};
@@ -35,7 +35,7 @@ pub(crate) fn bind(path: &Path) -> io::Result<UnixListener> {
 /// Serves the socket until the hard stop. `answer` returns an HTTP status and JSON.
 pub(crate) async fn serve<F, A>(listener: UnixListener, lifecycle: Lifecycle, answer: F)
 where
-    F: Fn(Asker, Bytes) -> A + Clone + Send + Sync + 'static,
+    F: Fn(Operator, Bytes) -> A + Clone + Send + Sync + 'static,
     A: Future<Output = (u16, Bytes)> + Send + 'static,
 {
     let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
@@ -64,14 +64,17 @@ where
 
 async fn connection<F, A>(stream: UnixStream, answer: F)
 where
-    F: Fn(Asker, Bytes) -> A,
+    F: Fn(Operator, Bytes) -> A,
     A: Future<Output = (u16, Bytes)>,
 {
     let uid = stream.peer_cred().ok().map(|peer| peer.uid());
     let service = service_fn(|request: Request<Incoming>| async {
         let (status, json) = match Limited::new(request.into_body(), REQUEST_MAX).collect().await {
-            Ok(body) => answer(Asker::Socket { uid }, body.to_bytes()).await,
-            Err(error) => super::refusal(StatusCode::BAD_REQUEST, &format!("failed to read the request: {error}")),
+            Ok(body) => answer(Operator::Socket { uid }, body.to_bytes()).await,
+            Err(error) => super::dispatch::error_response(
+                StatusCode::BAD_REQUEST,
+                &format!("failed to read the request: {error}"),
+            ),
         };
         let mut response = Response::new(Full::new(json));
         *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);

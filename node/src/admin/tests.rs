@@ -1,6 +1,7 @@
 //! Tests of operators' requests on in-memory stores.
 
-use super::*;
+use super::{Error, status::StateMetrics, testing::TestOperator};
+use crate::gc::{LogPreview, verify::Verifier};
 use crate::{
     auth::{Caller, Grant, Policy, Push},
     registry::{Chunk, Registry, Settings},
@@ -34,7 +35,7 @@ struct World {
     store: Arc<Memory>,
     registry: Registry,
     grant: Grant<Push>,
-    desk: Desk,
+    operator: TestOperator,
 }
 
 impl World {
@@ -45,8 +46,8 @@ impl World {
         metadata.apply(Command::ConfigureGc(wire::ConfigureGc { delays: Some(DELAYS) })).unwrap();
         let registry = Registry::new(metadata.clone(), store.clone(), Lifecycle::new(), Settings::default());
         let grant = Policy::open().grant(&Caller::Anonymous, &NAME.parse().unwrap()).expect("open to all");
-        let desk = Desk::new(registry.clone());
-        Self { metadata, store, registry, grant, desk }
+        let operator = TestOperator::new(registry.clone());
+        Self { metadata, store, registry, grant, operator }
     }
 
     async fn push(&self, bytes: &'static [u8]) -> Digest {
@@ -90,7 +91,7 @@ impl World {
     }
 
     async fn dry_run(&self) -> Collected {
-        self.desk.collect(Collect { dry_run: true, delete_untagged: false }).await.unwrap()
+        self.operator.run(Collect { dry_run: true, delete_untagged: false }).await.unwrap()
     }
 }
 
@@ -104,9 +105,9 @@ fn tags_of(manifest: &ManifestHolders) -> String {
     manifest.tags.iter().map(|holder| holder.tag.as_str()).collect::<Vec<_>>().join(" ")
 }
 
-fn refused<T: std::fmt::Debug>(result: anyhow::Result<T>) -> String {
+fn refused<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
     let error = result.expect_err("refused");
-    assert!(error.downcast_ref::<Refused>().is_some(), "{error:#}");
+    assert!(error.is_refusal(), "{error:#}");
     error.to_string()
 }
 
@@ -121,12 +122,12 @@ async fn a_dry_run_says_what_a_run_collects_and_changes_nothing() {
     let wanted = Collected { marked: 1, blobs: vec![dead.to_string()], bytes: 4, links: 1, ..Collected::default() };
     assert_eq!(world.dry_run().await, wanted);
     assert_eq!(world.metadata.snapshot(), before);
-    assert_eq!(world.desk.collect(Collect::default()).await.unwrap(), wanted);
+    assert_eq!(world.operator.run(Collect::default()).await.unwrap(), wanted);
     assert_eq!(world.dry_run().await, Collected { marked: 1, ..Collected::default() });
     world.wait(31);
     let lists = Collected { marked: 1, lists: 1, list_bytes: 4, ..Collected::default() };
     assert_eq!(world.dry_run().await, lists);
-    assert_eq!(world.desk.collect(Collect::default()).await.unwrap(), lists);
+    assert_eq!(world.operator.run(Collect::default()).await.unwrap(), lists);
     assert_eq!(world.metadata.view().unwrap().deleting(None, 9).unwrap().len(), 1);
 }
 
@@ -138,11 +139,11 @@ async fn untagged_manifests_go_if_asked_for() {
     world.wait(61);
     assert_eq!(world.dry_run().await.manifests, Vec::<String>::new());
     let asked = |dry_run| Collect { dry_run, delete_untagged: true };
-    let would = world.desk.collect(asked(true)).await.unwrap();
+    let would = world.operator.run(asked(true)).await.unwrap();
     assert_eq!((would.manifests.clone(), would.links), (vec![manifest.to_string()], 0));
-    assert_eq!(world.desk.collect(asked(false)).await.unwrap(), would);
+    assert_eq!(world.operator.run(asked(false)).await.unwrap(), would);
     world.wait(61);
-    assert_eq!(world.desk.collect(asked(false)).await.unwrap().blobs, [blob.to_string()]);
+    assert_eq!(world.operator.run(asked(false)).await.unwrap().blobs, [blob.to_string()]);
 }
 
 #[tokio::test]
@@ -150,35 +151,35 @@ async fn while_collection_is_paused_a_run_is_refused_with_the_reason_and_a_dry_r
     let world = World::new();
     world.push(b"dead").await;
     world.wait(61);
-    let paused = world.desk.set_mode("paused", "moving the bucket").await.unwrap();
+    let paused = world.operator.set_mode("paused", "moving the bucket").await.unwrap();
     assert_eq!((paused.mode.as_str(), paused.reason.as_str()), ("paused", "moving the bucket"));
-    let why = refused(world.desk.collect(Collect::default()).await);
+    let why = refused(world.operator.run(Collect::default()).await);
     assert!(why.contains("moving the bucket") && why.contains("nothing was deleted"), "{why}");
     assert_eq!(world.dry_run().await.blobs.len(), 1);
-    assert_eq!(world.desk.set_mode("on", "").await.unwrap().mode, "on");
-    assert_eq!(world.desk.collect(Collect::default()).await.unwrap().blobs.len(), 1);
-    refused(world.desk.set_mode("off", "").await);
-    refused(world.desk.set_mode("paused", &"x".repeat(2_000)).await);
+    assert_eq!(world.operator.set_mode("on", "").await.unwrap().mode, "on");
+    assert_eq!(world.operator.run(Collect::default()).await.unwrap().blobs.len(), 1);
+    refused(world.operator.set_mode("off", "").await);
+    refused(world.operator.set_mode("paused", &"x".repeat(2_000)).await);
 }
 
 #[tokio::test]
 async fn mode_verify_tells_what_would_go_whenever_that_changes_and_nothing_goes() {
     let world = World::new();
-    let mut rehearsal = Rehearsal::new(world.registry.clone());
+    let mut rehearsal = LogPreview::new(world.metadata.clone());
     let dead = world.push(b"dead").await;
     world.wait(61);
     assert_eq!(rehearsal.news().await.unwrap(), None, "collection is on");
-    world.desk.set_mode("verify", "a look").await.unwrap();
+    world.operator.set_mode("verify", "a look").await.unwrap();
     let told = rehearsal.news().await.unwrap().unwrap();
     assert_eq!((told.blobs, told.bytes), (vec![dead.to_string()], 4));
     assert_eq!(rehearsal.news().await.unwrap(), None, "nothing new");
-    let why = refused(world.desk.collect(Collect::default()).await);
+    let why = refused(world.operator.run(Collect::default()).await);
     assert!(why.contains("garbage collection is in mode verify (a look): nothing was deleted"), "{why}");
     world.push(b"dead too").await;
     world.wait(61);
     assert_eq!(rehearsal.news().await.unwrap().unwrap().blobs.len(), 2);
     assert_eq!(world.metadata.view().unwrap().cluster().unwrap().blobs, 2);
-    let why = world.desk.why(None, &dead.to_string()).await.unwrap();
+    let why = world.operator.why(None, &dead.to_string()).await.unwrap();
     assert!(why.paused && why.blob.is_some(), "{why:?}");
 }
 
@@ -187,9 +188,9 @@ async fn a_run_that_trips_the_breaker_says_so() {
     let world = World::new();
     world.push(&[0; 1_001]).await;
     world.wait(61);
-    assert_eq!(world.desk.collect(Collect::default()).await.unwrap().breaker, None);
+    assert_eq!(world.operator.run(Collect::default()).await.unwrap().breaker, None);
     world.wait(31);
-    let tripped = world.desk.collect(Collect::default()).await.unwrap();
+    let tripped = world.operator.run(Collect::default()).await.unwrap();
     assert_eq!(tripped.lists, 0);
     assert!(tripped.breaker.is_some_and(|why| why.contains("1001 bytes")), "and why");
 }
@@ -199,7 +200,7 @@ async fn queues_tell_what_waits_and_how_late_it_is() {
     let world = World::new();
     world.push(b"dead").await;
     let links = || {
-        let collection = world.desk.collection().unwrap();
+        let collection = crate::gc::status(&world.metadata.view().unwrap()).unwrap();
         collection.queues.into_iter().find(|queue| queue.name == "links").unwrap()
     };
     assert_eq!((links().waiting, links().due, links().oldest_due_ms), (1, 0, None));
@@ -211,46 +212,46 @@ async fn queues_tell_what_waits_and_how_late_it_is() {
 async fn why_names_everything_that_holds_a_blob_and_a_manifest() {
     let world = World::new();
     let blob = world.push(b"layer").await;
-    let why = world.desk.why(None, &blob.to_string()).await.unwrap();
+    let why = world.operator.why(None, &blob.to_string()).await.unwrap();
     assert_eq!(why.places[0].link.as_ref().unwrap().lease_ms, Some(60_000));
     let object = why.blob.unwrap().objects.remove(0);
-    assert_eq!(world.desk.why(None, &object).await.unwrap().object.unwrap().state, "blob");
+    assert_eq!(world.operator.why(None, &object).await.unwrap().object.unwrap().state, "blob");
 
     let image = world.put(b"{image}", &[blob], &[], &["v1"]);
     let index = world.put(b"{index}", &[], &[image], &["all"]);
-    let why = world.desk.why(Some(NAME), &blob.to_string()).await.unwrap();
+    let why = world.operator.why(Some(NAME), &blob.to_string()).await.unwrap();
     let link = why.places[0].link.clone().unwrap();
     assert_eq!((link.references, link.manifests, link.lease_ms), (1, vec![image.to_string()], None));
-    let why = world.desk.why(Some(NAME), &image.to_string()).await.unwrap();
+    let why = world.operator.why(Some(NAME), &image.to_string()).await.unwrap();
     let held = why.places[0].manifest.clone().unwrap();
     assert_eq!((tags_of(&held), held.parents), ("v1".to_owned(), vec![index.to_string()]));
 
     world.delete(&index);
-    let why = world.desk.why(None, &index.to_string()).await.unwrap();
+    let why = world.operator.why(None, &index.to_string()).await.unwrap();
     let trash = why.places[0].trash.clone().unwrap();
     assert_eq!((trash.left_ms, trash.tags), (60_000, vec!["all".to_owned()]));
-    let elsewhere = world.desk.why(Some("team/app2"), &index.to_string()).await.unwrap();
+    let elsewhere = world.operator.why(Some("team/app2"), &index.to_string()).await.unwrap();
     assert!(elsewhere.places.is_empty());
-    refused(world.desk.why(None, "latest").await);
+    refused(world.operator.why(None, "latest").await);
     // Keys are relative to the store's root directory. A key that includes it is refused, because the answer "unknown" would
     // mislead.
-    refused(world.desk.why(None, &format!("root/{object}")).await);
+    refused(world.operator.why(None, &format!("root/{object}")).await);
 }
 
 #[tokio::test]
 async fn an_object_is_followed_to_its_end() {
     let world = World::new();
     let dead = world.push(b"dead").await;
-    let object = world.desk.why(None, &dead.to_string()).await.unwrap().blob.unwrap().objects.remove(0);
+    let object = world.operator.why(None, &dead.to_string()).await.unwrap().blob.unwrap().objects.remove(0);
     world.wait(61);
-    world.desk.collect(Collect::default()).await.unwrap();
+    world.operator.run(Collect::default()).await.unwrap();
     world.wait(10);
-    let condemned = world.desk.why(None, &object).await.unwrap().object.unwrap();
+    let condemned = world.operator.why(None, &object).await.unwrap().object.unwrap();
     assert_eq!(
         (condemned.state.as_str(), condemned.age_ms, condemned.left_ms),
         ("condemned", Some(10_000), Some(20_000))
     );
-    let why = world.desk.why(None, &dead.to_string()).await.unwrap();
+    let why = world.operator.why(None, &dead.to_string()).await.unwrap();
     assert!(why.blob.is_none() && why.places.is_empty(), "{why:?}");
     let gone = &why.condemned[0];
     assert_eq!((gone.bytes, gone.age_ms, gone.left_ms), (4, 10_000, 20_000));
@@ -258,16 +259,16 @@ async fn an_object_is_followed_to_its_end() {
     assert!(!why.paused && !why.more);
     // A new push creates new objects.
     assert_eq!(world.push(b"dead").await, dead);
-    let why = world.desk.why(None, &dead.to_string()).await.unwrap();
+    let why = world.operator.why(None, &dead.to_string()).await.unwrap();
     assert_ne!(why.blob.unwrap().objects, why.condemned[0].objects);
     world.wait(20);
-    world.desk.collect(Collect::default()).await.unwrap();
-    let why = world.desk.why(None, &dead.to_string()).await.unwrap();
+    world.operator.run(Collect::default()).await.unwrap();
+    let why = world.operator.why(None, &dead.to_string()).await.unwrap();
     assert!(why.blob.is_some() && why.condemned.is_empty(), "{why:?}");
-    assert_eq!(world.desk.why(None, &object).await.unwrap().object.unwrap().state, "deleting");
+    assert_eq!(world.operator.why(None, &object).await.unwrap().object.unwrap().state, "deleting");
     let keys = vec![object.clone()];
     world.metadata.apply(Command::DeletesDone(wire::DeletesDone { keys })).unwrap();
-    assert_eq!(world.desk.why(None, &object).await.unwrap().object.unwrap().state, "unknown");
+    assert_eq!(world.operator.why(None, &object).await.unwrap().object.unwrap().state, "unknown");
 }
 
 #[tokio::test]
@@ -276,21 +277,21 @@ async fn what_was_deleted_comes_back_within_the_grace() {
     let blob = world.push(b"layer").await;
     let image = world.put(b"{image}", &[blob], &[], &["v1", "v2"]);
     world.delete(&image);
-    assert_eq!(world.desk.undelete(NAME, &image.to_string()).await.unwrap().tags, 2);
-    let why = world.desk.why(None, &image.to_string()).await.unwrap();
+    assert_eq!(world.operator.undelete(NAME, &image.to_string()).await.unwrap().tags, 2);
+    let why = world.operator.why(None, &image.to_string()).await.unwrap();
     assert_eq!(tags_of(why.places[0].manifest.as_ref().unwrap()), "v1 v2");
 
     let untag = wire::DeleteTag { repository: NAME.into(), tag: "v1".into(), expect: None, guard: None };
     world.metadata.apply(Command::DeleteTag(untag)).unwrap();
     let other = world.put(b"{other}", &[blob], &[], &["v1"]);
-    let taken = refused(world.desk.undelete(NAME, "v1").await);
+    let taken = refused(world.operator.undelete(NAME, "v1").await);
     assert!(taken.contains(&other.to_string()), "{taken}");
 
     world.delete(&image);
     world.wait(61);
-    refused(world.desk.undelete(NAME, &image.to_string()).await);
-    refused(world.desk.undelete("no/such", "v1").await);
-    refused(world.desk.undelete(NAME, "not a tag").await);
+    refused(world.operator.undelete(NAME, &image.to_string()).await);
+    refused(world.operator.undelete("no/such", "v1").await);
+    refused(world.operator.undelete(NAME, "not a tag").await);
 }
 
 #[tokio::test]
@@ -298,28 +299,28 @@ async fn the_trash_of_a_repository_names_what_can_be_put_back() {
     let world = World::new();
     let blob = world.push(b"layer").await;
     let (image, other) = (world.put(b"{image}", &[blob], &[], &["v1", "v2"]), world.put(b"{}", &[blob], &[], &["old"]));
-    assert_eq!(world.desk.trash(NAME).await.unwrap(), flotilla_proto::admin::Deleted::default());
+    assert_eq!(world.operator.trash(NAME).await.unwrap(), flotilla_proto::admin::Deleted::default());
     world.delete(&image);
     world.wait(10);
     let untag = wire::DeleteTag { repository: NAME.into(), tag: "old".into(), expect: None, guard: None };
     world.metadata.apply(Command::DeleteTag(untag)).unwrap();
-    let trash = world.desk.trash(NAME).await.unwrap();
+    let trash = world.operator.trash(NAME).await.unwrap();
     assert_eq!((trash.manifests.len(), trash.tags.len(), trash.more), (1, 1, false));
     let manifest = &trash.manifests[0];
     assert_eq!((&manifest.digest, manifest.trash.left_ms), (&image.to_string(), 50_000));
     assert_eq!(manifest.trash.tags, ["v1", "v2"]);
     let tag = &trash.tags[0];
     assert_eq!((tag.tag.as_str(), &tag.digest, tag.left_ms), ("old", &other.to_string(), 60_000));
-    refused(world.desk.trash("no/such").await);
+    refused(world.operator.trash("no/such").await);
 }
 
 #[tokio::test]
 async fn a_deleted_repository_is_gone_at_once() {
     let world = World::new();
     let blob = world.push(b"layer").await;
-    world.desk.delete_repository(NAME).await.unwrap();
-    refused(world.desk.delete_repository(NAME).await);
-    let why = world.desk.why(None, &blob.to_string()).await.unwrap();
+    world.operator.delete_repository(NAME).await.unwrap();
+    refused(world.operator.delete_repository(NAME).await);
+    let why = world.operator.why(None, &blob.to_string()).await.unwrap();
     assert!(why.places[0].deleted, "{why:?}");
 }
 
@@ -430,7 +431,7 @@ async fn a_missing_object_is_told_unless_it_is_known_as_suspect() {
 async fn a_blob_that_cannot_be_read_is_told_and_does_not_end_the_run() {
     let world = World::new();
     let blobs = [world.push(b"one").await, world.push(b"two").await, world.push(b"three").await];
-    let why = world.desk.why(None, &blobs[0].to_string()).await.unwrap();
+    let why = world.operator.why(None, &blobs[0].to_string()).await.unwrap();
     world.store.refuse([why.blob.unwrap().objects[0].parse().unwrap()]);
     let seen = verified(&world, false).await;
     assert_eq!((seen.blobs, seen.keys, seen.differences.len()), (3, 3, 0), "{seen:?}");
@@ -521,7 +522,8 @@ async fn what_is_in_the_store_is_recorded_or_still_to_be_swept() {
     world.push(b"two").await;
     world.metadata.apply(Command::HoursSwept(wire::HoursSwept { hours: vec![hour] })).unwrap();
     // These uploads write to the swept bucket.
-    let recorded: Key = world.desk.why(None, &one.to_string()).await.unwrap().blob.unwrap().objects[0].parse().unwrap();
+    let recorded: Key =
+        world.operator.why(None, &one.to_string()).await.unwrap().blob.unwrap().objects[0].parse().unwrap();
     let _again = world.store.writer(recorded.clone()).await.unwrap();
     let _late = world.store.writer(Key::new("c", "i", hour, "s", "b", 99).unwrap()).await.unwrap();
     let seen = verified(&world, false).await;
@@ -537,7 +539,7 @@ async fn figures_show_queues_and_the_cause_of_a_pause() {
     let world = World::new();
     world.push(b"dead").await;
     world.wait(65);
-    world.desk.set_mode("paused", "a test").await.unwrap();
+    world.operator.set_mode("paused", "a test").await.unwrap();
     let mut registry = prometheus_client::registry::Registry::default();
     registry.register_collector(Box::new(StateMetrics::new(world.metadata.clone())));
     let mut text = String::new();

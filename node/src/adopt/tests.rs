@@ -4,7 +4,7 @@ mod commit;
 
 use super::{old_tree::OldTree, *};
 use crate::{
-    admin::Desk,
+    admin::testing::TestOperator,
     auth::{Access, Grant},
     gc::verify::find_lost_blobs,
     registry::{Registry, Settings},
@@ -36,7 +36,7 @@ struct World {
     store: Arc<dyn BlobStore>,
     metadata: Arc<LocalStore>,
     registry: Registry,
-    desk: Desk,
+    operator: TestOperator,
     _dir: tempfile::TempDir,
 }
 
@@ -46,7 +46,7 @@ impl World {
     }
 
     async fn commit(&self, hash: Option<&str>, accept_loss: bool) -> anyhow::Result<Adoption> {
-        self.desk.commit_adoption(CommitAdoption { accept: hash.map(str::to_owned), accept_loss }).await
+        Ok(self.operator.run(CommitAdoption { accept: hash.map(str::to_owned), accept_loss }).await?)
     }
 
     async fn with(of_registry: Settings) -> Self {
@@ -72,18 +72,18 @@ impl World {
             old: OldTree(dir.path().to_owned()),
             store,
             metadata,
-            desk: Desk::new(registry.clone()),
+            operator: TestOperator::new(registry.clone()),
             registry,
             _dir: dir,
         }
     }
 
     async fn pass(&self, deletes: bool) -> Report {
-        self.desk.run_adoption(deletes).await.unwrap();
+        self.operator.run_adoption(deletes).await.unwrap();
         let mut adopter = Adopter::new(self.registry.clone(), self.store.clone(), Arc::new(|| true));
         adopter.pass(&CancellationToken::new()).await.unwrap();
         assert_eq!(invariants::violations(&*self.metadata.snapshot()).unwrap(), [""; 0]);
-        self.desk.adoption().await.unwrap().report
+        self.operator.adoption().await.unwrap().report
     }
 
     /// The digest that a pull gets.
@@ -206,12 +206,12 @@ async fn a_later_pass_takes_what_has_changed_there_and_leaves_what_has_changed_h
 
     for (tag, from) in [("ours", ours), ("both", both)] {
         world
-            .desk
-            .rollback(Rollback { repository: "app".into(), tag: tag.into(), from, to: same.clone() })
+            .operator
+            .run(Rollback { repository: "app".into(), tag: tag.into(), from, to: same.clone() })
             .await
             .unwrap();
     }
-    world.desk.delete("app", &removed).await.unwrap();
+    world.operator.delete("app", &removed).await.unwrap();
     let access = Access::open().with_state(world.metadata.clone(), None);
     access
         .management()
@@ -249,7 +249,7 @@ async fn a_later_pass_takes_what_has_changed_there_and_leaves_what_has_changed_h
     ] {
         assert_eq!(world.pull("app", reference).await.as_ref(), expected, "{reference}");
     }
-    world.desk.undelete("app", "deleted").await.unwrap();
+    world.operator.undelete("app", "deleted").await.unwrap();
 
     // A new tag there needs its image, although that was deleted here.
     old.tag("app", "again", &removed);
@@ -258,7 +258,7 @@ async fn a_later_pass_takes_what_has_changed_there_and_leaves_what_has_changed_h
     world.remove("");
     assert_eq!((world.pass(true).await.changed, world.pull("app", "same").await), (0, Some(same)));
     assert!(world.commit(None, false).await.unwrap().committed);
-    assert!(world.desk.run_adoption(true).await.is_err());
+    assert!(world.operator.run_adoption(true).await.is_err());
     world.metadata.advance(Duration::from_secs(1)).unwrap();
     assert_eq!(world.metadata.view().unwrap().adopted_between("", None, 9).unwrap(), [""; 0]);
 }

@@ -21,6 +21,7 @@ mod foreign_layers;
 mod heal;
 mod metrics;
 mod old_tree;
+mod preview;
 mod queues;
 mod reading;
 mod recount;
@@ -28,6 +29,7 @@ mod rehash;
 mod scrub;
 pub(crate) mod settings;
 mod share;
+mod status;
 mod sweep;
 #[cfg(test)]
 mod tests;
@@ -36,7 +38,9 @@ pub(crate) mod verify;
 pub(crate) use delete::delete_now;
 pub(crate) use foreign_layers::collect_links;
 pub(crate) use metrics::Metrics;
+pub(crate) use preview::{LogPreview, would_collect};
 pub(crate) use share::{Share, ShareOf};
+pub(crate) use status::{mode_name, status};
 #[cfg(test)]
 pub(crate) use tests::settle;
 

@@ -5,12 +5,12 @@ use super::{
     web::Web,
 };
 use crate::{
-    admin::Operators,
     auth::{Access, Caller, NotVerified, Resource, sso::Freshness},
     health::Health,
     proxy::Proxy,
     registry::Registry,
     replication::sites::Sites,
+    stateless::FleetReports,
     webhooks::Pulls,
 };
 use flotilla_base::{audit::Audit, lifecycle::Readiness, limits::Admission};
@@ -95,7 +95,7 @@ struct Inner {
     setup: Setup,
     admission: Arc<Admission>,
     cluster_id: Option<String>,
-    operators: Option<Arc<Operators>>,
+    fleet: Arc<FleetReports>,
     /// Random first half of this process's request ids. The second half is a counter.
     process: u32,
     requests: AtomicU64,
@@ -107,14 +107,14 @@ impl HttpServer {
         mut setup: Setup,
         cluster_id: Option<String>,
         admission: Arc<Admission>,
-        operators: Option<Arc<Operators>>,
+        fleet: Arc<FleetReports>,
     ) -> Self {
         let remotes = Remotes { proxy: setup.proxy.take(), pulls: setup.pulls.take() };
         Self(
             Arc::new(Inner {
                 setup,
                 cluster_id,
-                operators,
+                fleet,
                 admission,
                 process: rand::random(),
                 requests: AtomicU64::new(0),
@@ -140,9 +140,9 @@ impl HttpServer {
         &self.0.admission
     }
 
-    /// Answers the operations of the API.
-    pub(super) fn operators(&self) -> Option<&Arc<Operators>> {
-        self.0.operators.as_ref()
+    /// The last reports of the stateless nodes.
+    pub(super) fn fleet(&self) -> &FleetReports {
+        &self.0.fleet
     }
 
     pub(super) fn cluster_id(&self) -> Option<&str> {

@@ -150,9 +150,7 @@ impl HttpServer {
                 _ => Err(Error::Method { allow: route.methods() }),
             },
             Route::Probe(path) => {
-                if let Some(operators) = self.operators() {
-                    operators.fleet().note(&head.headers);
-                }
+                self.fleet().note(&head.headers);
                 if let Some(cursor) = Query::of(&head.uri).get(REMOVALS_PARAMETER) {
                     let page = self.registry().metadata().view().and_then(|view| removals_page(&view, &cursor));
                     return Ok(ops::json_text(StatusCode::OK, page.map_err(registry::Error::from)?));

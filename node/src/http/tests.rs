@@ -154,7 +154,7 @@ impl Cluster {
             let registry = Registry::new(shared, store.clone(), lifecycle.clone(), settings.clone());
             registries.push(registry.clone());
             let metrics = Metrics::new(&mut prometheus_client::registry::Registry::default());
-            let web = Some(web::parts(&registry, &metadata));
+            let web = Some(web::parts(&registry, &metadata, &access));
             let setup = Setup { web, ..Setup::new(registry, ready.clone(), metrics.clone()) };
             let audit = audits.get(node).cloned();
             let http_server =
@@ -339,5 +339,5 @@ fn a_body_knows_its_size() {
 /// A server outside a cluster, without requests of operators.
 fn http_server_of(setup: Setup) -> HttpServer {
     let admission = flotilla_base::limits::Admission::new(None, 2 << 30, setup.limits.requests);
-    HttpServer::new(setup, None, admission, None)
+    HttpServer::new(setup, None, admission, Arc::default())
 }

@@ -66,6 +66,7 @@ impl Node {
         Ok(Self {
             secondary,
             storage_survey: StorageSurvey::new(registry.clone(), opened.blobs.clone(), lifecycle.clone()),
+            fleet: Arc::default(),
             stores: opened.stores.clone(),
             admission,
             health: Health::new(metrics),

@@ -42,12 +42,14 @@ impl Node {
             sso: self.access.sso().clone(),
         };
 
-        metrics.register_collector(Box::new(admin::StateMetrics::new(self.raft.clone())));
+        metrics.register_collector(Box::new(admin::status::StateMetrics::new(self.raft.clone())));
         metrics.register_collector(Box::new(admin::storage::StorageMetrics(self.storage_survey.clone())));
         metrics.register_collector(Box::new(readiness));
         metrics.register_collector(Box::new(member));
         metrics.register_collector(Box::new(replication::Metrics(self.raft.clone())));
-        metrics.register_collector(Box::new(admin::ScannerMetrics(self.registry.clone())));
+        metrics.register_collector(Box::new(crate::registry::trust::scanner_metrics::ScannerMetrics(
+            self.registry.clone(),
+        )));
     }
 }
 

@@ -111,7 +111,7 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
 struct Running {
     /// These tasks run until this value is dropped.
     services: JoinSet<()>,
-    operators: Arc<admin::Operators>,
+    admin: Arc<admin::Admin>,
     /// Accepts clients at the public address.
     accepting: Option<JoinHandle<()>>,
     archiver: Option<Arc<Archiver>>,
@@ -178,6 +178,8 @@ struct Node {
     secondary: Arc<SecondaryStore>,
     registry: Registry,
     storage_survey: Arc<StorageSurvey>,
+    /// The last reports of the stateless nodes.
+    fleet: Arc<crate::stateless::FleetReports>,
     access: Arc<Access>,
     file: Option<Reloadable>,
     opener: Arc<Opener>,
@@ -205,14 +207,14 @@ impl Node {
         );
         let count_problems = problem::count(self.reporter(), &mut metrics);
 
-        let (mut services, operators) = self.serve_operators(opened.ops.take(), Arc::new(metrics))?;
+        let (mut services, admin) = self.serve_operators(opened.ops.take(), Arc::new(metrics))?;
         self.register_problems(opened);
         services.spawn(count_problems);
         services.spawn(self.outage.clone().run());
         services.spawn(readiness::keep_reading(self.raft.clone()));
         services.spawn(watch_fence(self.fencing.clone(), self.raft.clone(), self.lifecycle.clone(), fenced));
 
-        Ok(Running { services, operators, accepting: None, archiver: None })
+        Ok(Running { services, admin, accepting: None, archiver: None })
     }
 
     /// True until the public port is open.
@@ -244,7 +246,7 @@ impl Node {
                 cluster_id = &mut establish => (cluster_id?, false),
                 cluster_id = self.can_serve_pulls() => (cluster_id, true),
             };
-            running.accepting = Some(self.accept(opened, cluster_id, running.operators.clone())?);
+            running.accepting = Some(self.accept(opened, cluster_id, running.admin.clone())?);
             if is_early {
                 self.say(Readiness::Degraded);
                 tokio::select! {
@@ -269,7 +271,7 @@ impl Node {
         tokio::select! {
             never = self.watch_readiness(true) => Ok(never),
             failed = self.try_each_new_store() => failed,
-            failed = self.keep_reloading(&running.operators) => failed,
+            failed = self.keep_reloading(&running.admin) => failed,
         }
     }
 }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     acme,
-    admin::{self, Operators},
+    admin::{self, Admin},
     gc::verify::Verifier,
     http::{self, connection::server},
 };
@@ -23,9 +23,9 @@ use tokio::{
 use tracing::info;
 
 impl Node {
-    pub(super) fn reporter(&self) -> admin::Reporter {
+    pub(super) fn reporter(&self) -> admin::status::Reporter {
         let (raft, readiness) = (self.raft.clone(), self.readiness.subscribe());
-        admin::Reporter { raft, readiness, disk_free: self.config.health.disk_free }
+        admin::status::Reporter { raft, readiness, disk_free: self.config.health.disk_free }
     }
 
     /// Starts the ops address and the operators' socket.
@@ -33,7 +33,7 @@ impl Node {
         &self,
         ops: Option<TcpSocket>,
         metrics: Arc<MetricsRegistry>,
-    ) -> anyhow::Result<(JoinSet<()>, Arc<Operators>)> {
+    ) -> anyhow::Result<(JoinSet<()>, Arc<Admin>)> {
         let socket =
             admin::socket::bind(&self.config.data_dir.join(SOCKET)).context("cannot open the operators' socket")?;
         let mut services = JoinSet::new();
@@ -57,25 +57,31 @@ impl Node {
             Some(self.secondary.clone()),
             self.lifecycle.clone(),
         );
-        let operators = Operators::new(admin::Parts {
+        let parts = admin::Services {
+            raft: self.raft.clone(),
             reporter: self.reporter(),
             fencing: self.fencing.clone(),
-            access: self.access.clone(),
-            desk: admin::Desk::new(self.registry.clone()),
             verifier,
-            audit: self.audit.clone(),
-            lifecycle: self.lifecycle.clone(),
             addresses: self.addresses(),
             secondary: self.secondary.clone(),
             storage: self.storage_survey.clone(),
             webhook_sender: self.webhook_sender()?,
-        });
-        self.publish(self.remotes(), &operators);
-        self.raft.serve_operators(admin::at_port(&operators));
-        let at_socket = operators.clone();
+            layer_release: admin::purge::LayerRelease::new(self.raft.clone(), self.registry.clone()),
+            fleet: self.fleet.clone(),
+        };
+        let admin = Admin::new(
+            self.registry.clone(),
+            self.access.clone(),
+            self.audit.clone(),
+            self.lifecycle.clone(),
+            Some(parts),
+        );
+        self.publish(self.remotes(), &admin);
+        self.raft.serve_operators(admin::at_port(&admin));
+        let at_socket = admin.clone();
         let answer = move |from, json| at_socket.clone().answer(from, json);
         services.spawn(admin::socket::serve(socket, self.lifecycle.clone(), answer));
-        Ok((services, operators))
+        Ok((services, admin))
     }
 
     fn addresses(&self) -> Addresses {
@@ -90,7 +96,7 @@ impl Node {
         &self,
         opened: Opened,
         cluster_id: String,
-        operators: Arc<Operators>,
+        admin: Arc<Admin>,
     ) -> anyhow::Result<JoinHandle<()>> {
         let Opened { checks, public, mut tls, ordered, .. } = opened;
         let metadata = self.outage.metadata();
@@ -104,7 +110,7 @@ impl Node {
         // Retention must also learn of pulls during an outage.
         self.record_pulls();
         self.health.run(checks, &self.lifecycle);
-        let web = self.web(&cluster_id, operators.clone());
+        let web = self.web(&cluster_id, admin);
         self.run_access(cluster_id.clone(), web.logins.as_ref().map(|logins| logins.issuer()));
         let limits = listen::limits(&self.config.limits);
         let headers = self.config.http.headers.clone();
@@ -123,7 +129,7 @@ impl Node {
             pulls: None,
             web: Some(web),
         };
-        let http_server = http::HttpServer::new(setup, Some(cluster_id), self.admission.clone(), Some(operators));
+        let http_server = http::HttpServer::new(setup, Some(cluster_id), self.admission.clone(), self.fleet.clone());
         let settings = server::Settings {
             metrics: Some(self.http_metrics.clone()),
             limits,

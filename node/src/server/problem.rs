@@ -1,7 +1,7 @@
 //! Registers the problems of the node's parts, and counts all problems of the status for the metrics.
 
 use super::{Node, open::Opened};
-use crate::{admin::Reporter, auth::robots::Robots, trust};
+use crate::{admin::status::Reporter, auth::robots::Robots, trust};
 use flotilla_base::{
     lifecycle::Readiness,
     problems::{Finding, kinds},

@@ -4,7 +4,7 @@ use super::{
     Node,
     remotes::{Remotes, password_files},
 };
-use crate::{admin::Operators, proxy};
+use crate::{admin::Admin, proxy};
 use flotilla_base::{
     config::{Config, Reloadable, Reloaded},
     files::{self, Contents, Refusal},
@@ -19,7 +19,7 @@ use tracing::warn;
 
 impl Node {
     /// Returns only if the state cannot be read.
-    pub(super) async fn keep_reloading(&self, operators: &Operators) -> anyhow::Result<Infallible> {
+    pub(super) async fn keep_reloading(&self, admin: &Admin) -> anyhow::Result<Infallible> {
         let refusal = Refusal::default();
         let reported = refusal.clone();
         self.raft.problems().register(kinds::FILES, move || reported.problem());
@@ -53,7 +53,7 @@ impl Node {
                 Err(error) => (self.open_remotes(present).await.ok(), mistake.or(Some(error))),
             };
             if let Some(next) = next {
-                self.replace_remotes(Arc::new(next), operators).await?;
+                self.replace_remotes(Arc::new(next), admin).await?;
             }
             if let Some(mistake) = &mistake {
                 warn!("failed to reload a changed file; keeping its previous content: {mistake:#}");

@@ -3,7 +3,7 @@
 
 use super::Node;
 use crate::{
-    admin::{Operators, purge::with_purge_answers},
+    admin::{Admin, purge::with_purge_answers},
     proxy::{self, Proxy},
     registry::{Registry, workers::pulls::LastPulls},
     replication::{CacheUse, Replication},
@@ -131,12 +131,12 @@ impl Node {
     }
 
     /// Gives the parts to the requests that begin from now on.
-    pub(super) fn publish(&self, remotes: Arc<Remotes>, operators: &Operators) {
+    pub(super) fn publish(&self, remotes: Arc<Remotes>, admin: &Admin) {
         self.upstreams.set(remotes.config.proxy.as_ref());
         let of_proxy = remotes.proxy().map(Proxy::handler);
-        self.raft.serve_transfers(with_purge_answers(self.registry.clone(), operators.fleet().clone(), of_proxy));
+        self.raft.serve_transfers(with_purge_answers(self.registry.clone(), self.fleet.clone(), of_proxy));
         self.raft.set_fingerprints(remotes.config.fingerprints.clone());
-        operators.set_proxy(remotes.proxy().cloned());
+        admin.set_proxy(remotes.proxy().cloned());
         *self.remotes.write() = remotes;
     }
 
@@ -166,9 +166,9 @@ impl Node {
     }
 
     /// Replaces the parts that have changed. The workers of a part end before those of its successor begin.
-    pub(super) async fn replace_remotes(&self, next: Arc<Remotes>, operators: &Operators) -> anyhow::Result<()> {
+    pub(super) async fn replace_remotes(&self, next: Arc<Remotes>, admin: &Admin) -> anyhow::Result<()> {
         let earlier = self.remotes();
-        self.publish(next.clone(), operators);
+        self.publish(next.clone(), admin);
         if !Arc::ptr_eq(&earlier.proxy, &next.proxy) {
             earlier.proxy.workers.end().await;
             self.record_pulls();

@@ -1,17 +1,12 @@
 //! Creates the web page and its API from the configuration.
 
 use super::Node;
-use crate::{
-    admin::{Desk, Operators},
-    auth::Logins,
-    browse::Browser,
-    http,
-};
+use crate::{admin::Admin, auth::Logins, browse::Browser, http};
 use flotilla_base::config::{Config, Served};
 use std::sync::Arc;
 
 impl Node {
-    pub(super) fn web(&self, cluster_id: &str, operators: Arc<Operators>) -> http::Web {
+    pub(super) fn web(&self, cluster_id: &str, admin: Arc<Admin>) -> http::Web {
         let Config { web, token, .. } = &self.config;
         let is_external = !self.config.has_sso() && token.is_some();
         let has_ui = web.ui.is_enabled();
@@ -27,11 +22,7 @@ impl Node {
             logins: (has_ui && self.access.known_users().is_some())
                 .then(|| Logins::new(self.outage.metadata(), cluster_id)),
             observers: web.observers.clone(),
-            desk: Desk::new(self.registry.clone()),
-            status: Box::new(move || {
-                let operators = operators.clone();
-                Box::pin(async move { operators.status(false).await })
-            }),
+            admin,
         }
     }
 }

@@ -3,7 +3,6 @@
 use super::Node;
 use crate::{
     admin::{
-        Rehearsal,
         purge::{LayerRelease, ReleaseWorker},
         storage::StorageRefresh,
     },
@@ -55,7 +54,7 @@ impl Node {
 
     fn start_registry_workers(&self) {
         self.supervisor.run(UploadReaper::new(self.raft.clone()), REAP_INTERVAL);
-        self.supervisor.run(Rehearsal::new(self.registry.clone()), Rehearsal::INTERVAL);
+        self.supervisor.run(gc::LogPreview::new(self.registry.metadata().clone()), gc::LogPreview::INTERVAL);
         self.supervisor.run(Retention::new(self.registry.clone()), Retention::INTERVAL);
 
         let merge_rate = self.config.merging.rate.0;

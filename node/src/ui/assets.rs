@@ -27,8 +27,8 @@ pub(crate) static ALL: LazyLock<[Asset; 3]> = LazyLock::new(|| {
     })
 });
 
-/// Description of `/api/v1`.
-pub(crate) static OPENAPI: LazyLock<serde_json::Value> = LazyLock::new(|| {
+/// Description of `/api/v1`, without the permissions of its operations.
+pub(crate) fn openapi() -> serde_json::Value {
     let [mut document, operations]: [serde_json::Value; 2] =
         [include_str!("openapi.yaml"), include_str!("operations.yaml")]
             .map(|text| serde_yaml_ng::from_str(text).expect("tests read it, too"));
@@ -42,7 +42,7 @@ pub(crate) static OPENAPI: LazyLock<serde_json::Value> = LazyLock::new(|| {
         }
     }
     document
-});
+}
 
 /// The file with the ending of `name`. During an upgrade, a page of another version may ask for it under another hash.
 pub(crate) fn find(name: &str) -> Option<&'static Asset> {

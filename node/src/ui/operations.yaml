@@ -1,4 +1,4 @@
-# Generated from proto/src/admin/ask.rs. Nodes serve it as a part of openapi.yaml.
+# Generated from proto/src/admin/requests.rs. Nodes serve it as a part of openapi.yaml.
 components:
   schemas:
     OpAccessEntry:
@@ -4441,7 +4441,6 @@ components:
 paths:
   /operations/AcceptTag:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opAcceptTag
       requestBody:
         content:
@@ -4468,7 +4467,6 @@ paths:
       summary: Moves a cached tag to its present image at the upstream, without waiting for `proxy.minage`. The answer is the digest.
   /operations/AddUser:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opAddUser
       requestBody:
         content:
@@ -4508,7 +4506,6 @@ paths:
       summary: Creates a local user.
   /operations/AddWebhook:
     post:
-      description: Needs the permission `own` for `namespace`.
       operationId: opAddWebhook
       requestBody:
         content:
@@ -4563,7 +4560,6 @@ paths:
       summary: Adds a webhook, or replaces one that has lost its URL in a restore.
   /operations/ApplyNamespace:
     post:
-      description: Needs the permission `own` for `namespace`.
       operationId: opApplyNamespace
       requestBody:
         content:
@@ -4607,7 +4603,6 @@ paths:
       summary: Replaces the document of a namespace.
   /operations/ApplyPolicy:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opApplyPolicy
       requestBody:
         content:
@@ -4647,7 +4642,6 @@ paths:
       summary: Makes a document the policy.
   /operations/BlockAccount:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opBlockAccount
       requestBody:
         content:
@@ -4685,7 +4679,6 @@ paths:
       summary: Blocks an account, and ends its logins.
   /operations/CheckAccess:
     post:
-      description: Needs the permission `own` for `repository`.
       operationId: opCheckAccess
       requestBody:
         content:
@@ -4726,7 +4719,6 @@ paths:
       summary: Asks if a caller has a right.
   /operations/CheckPatterns:
     post:
-      description: Needs a login, and access to a repository.
       operationId: opCheckPatterns
       requestBody:
         content:
@@ -4758,7 +4750,6 @@ paths:
         the caller may list count.
   /operations/ConfirmSite:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opConfirmSite
       requestBody:
         content:
@@ -4785,7 +4776,6 @@ paths:
       summary: Accepts a pairing from an earlier release whose account may not pair sites.
   /operations/ConfirmWebhook:
     post:
-      description: Needs the permission `own` for `namespace`.
       operationId: opConfirmWebhook
       requestBody:
         content:
@@ -4816,7 +4806,6 @@ paths:
       summary: Makes the caller responsible for a webhook. That resumes one which is paused because the user who added it has lost their access.
   /operations/CreateNamespace:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opCreateNamespace
       requestBody:
         content:
@@ -4854,7 +4843,6 @@ paths:
       summary: Creates a namespace whose name is not in use.
   /operations/CreateRobot:
     post:
-      description: Needs the permission `manage`, and a password in place of a stored login.
       operationId: opCreateRobot
       requestBody:
         content:
@@ -4892,7 +4880,6 @@ paths:
       summary: Creates a robot.
   /operations/DeleteImage:
     post:
-      description: Needs the permission `delete` for `repository`.
       operationId: opDeleteImage
       requestBody:
         content:
@@ -4923,7 +4910,6 @@ paths:
       summary: Deletes a tag, or a manifest with its tags.
   /operations/DeleteNamespace:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opDeleteNamespace
       requestBody:
         content:
@@ -4958,7 +4944,6 @@ paths:
       summary: Moves the repositories of a namespace to the trash, and deletes its document, robots, webhooks and activity.
   /operations/DeleteRepository:
     post:
-      description: Needs the permission `delete` for `name`.
       operationId: opDeleteRepository
       requestBody:
         content:
@@ -4985,7 +4970,6 @@ paths:
       summary: Moves a repository with all its content to the trash. A cached one is deleted for good.
   /operations/DeleteRobot:
     post:
-      description: Needs the permission `manage`, and a password in place of a stored login.
       operationId: opDeleteRobot
       requestBody:
         content:
@@ -5012,7 +4996,6 @@ paths:
       summary: Deletes a robot.
   /operations/DeleteWebhook:
     post:
-      description: Needs the permission `own` for `namespace`.
       operationId: opDeleteWebhook
       requestBody:
         content:
@@ -5043,7 +5026,6 @@ paths:
       summary: Deletes a webhook.
   /operations/DescribeNamespaces:
     post:
-      description: Needs a login, and access to a repository.
       operationId: opDescribeNamespaces
       requestBody:
         content:
@@ -5073,7 +5055,6 @@ paths:
       summary: Asks for 100 of the namespaces whose settings the caller may see, by name.
   /operations/EditRobot:
     post:
-      description: Needs the permission `manage`, and a password in place of a stored login.
       operationId: opEditRobot
       requestBody:
         content:
@@ -5105,7 +5086,6 @@ paths:
       summary: Replaces the permissions of a robot. Its secret keeps working.
   /operations/EmptyTrash:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opEmptyTrash
       requestBody:
         content:
@@ -5137,7 +5117,6 @@ paths:
       summary: Empties the trash, and frees the layers that only wait for their deletion. Running images stay.
   /operations/EndLogins:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opEndLogins
       requestBody:
         content:
@@ -5164,7 +5143,6 @@ paths:
       summary: Ends logins.
   /operations/Explain:
     post:
-      description: Needs a login, and the permission `push` or `delete` for `repository` or `what`.
       operationId: opExplain
       requestBody:
         content:
@@ -5196,7 +5174,6 @@ paths:
       summary: Asks for everything that keeps a manifest, a blob or an object of the store.
   /operations/ForgetSource:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opForgetSource
       requestBody:
         content:
@@ -5223,7 +5200,6 @@ paths:
       summary: Removes a source with its report.
   /operations/GetActivity:
     post:
-      description: Needs the permission `own` for `namespace`.
       operationId: opGetActivity
       requestBody:
         content:
@@ -5263,7 +5239,6 @@ paths:
       summary: Asks for 100 events of a namespace, newest first.
   /operations/GetAuditMarks:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opGetAuditMarks
       requestBody:
         content:
@@ -5286,7 +5261,6 @@ paths:
       summary: Asks for the last known line of each audit log.
   /operations/GetCaller:
     post:
-      description: Needs a login.
       operationId: opGetCaller
       requestBody:
         content:
@@ -5307,7 +5281,6 @@ paths:
       summary: Asks for the name under which rules know the caller.
   /operations/GetChart:
     post:
-      description: Needs the permission `pull` for `image`.
       operationId: opGetChart
       requestBody:
         content:
@@ -5334,7 +5307,6 @@ paths:
       summary: Asks for the README and the default values of a Helm chart.
   /operations/GetCollection:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opGetCollection
       requestBody:
         content:
@@ -5355,7 +5327,6 @@ paths:
       summary: Asks for the mode, delays and queues of garbage collection.
   /operations/GetDescription:
     post:
-      description: Needs the permission `pull` for `repository`.
       operationId: opGetDescription
       requestBody:
         content:
@@ -5382,7 +5353,6 @@ paths:
       summary: Asks for the description of a repository.
   /operations/GetEvents:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opGetEvents
       requestBody:
         content:
@@ -5426,7 +5396,6 @@ paths:
       summary: Asks for stored events, at most 1,000 at a time.
   /operations/GetNamespace:
     post:
-      description: Needs the permission `own` for `namespace`.
       operationId: opGetNamespace
       requestBody:
         content:
@@ -5453,7 +5422,6 @@ paths:
       summary: Asks for the document of a namespace, and for what the policy says about it.
   /operations/GetOverview:
     post:
-      description: Needs a login, and access to a repository.
       operationId: opGetOverview
       requestBody:
         content:
@@ -5474,7 +5442,6 @@ paths:
       summary: 'Asks for the overview: of the registry for admins and auditors, and for others of the namespaces that they own.'
   /operations/GetOwnAccess:
     post:
-      description: Needs a login.
       operationId: opGetOwnAccess
       requestBody:
         content:
@@ -5495,7 +5462,6 @@ paths:
       summary: Asks for the caller's own groups and rights.
   /operations/GetPolicy:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opGetPolicy
       requestBody:
         content:
@@ -5516,7 +5482,6 @@ paths:
       summary: Asks for the policy.
   /operations/GetPolicyHistory:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opGetPolicyHistory
       requestBody:
         content:
@@ -5548,7 +5513,6 @@ paths:
       summary: Asks for the last 20 versions of the policy, newest first.
   /operations/GetProxy:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opGetProxy
       requestBody:
         content:
@@ -5569,7 +5533,6 @@ paths:
       summary: Asks for the state of the pull-through cache.
   /operations/GetReplication:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opGetReplication
       requestBody:
         content:
@@ -5590,7 +5553,6 @@ paths:
       summary: Asks for the state of all rules.
   /operations/GetRetention:
     post:
-      description: Needs a login, and access to a repository.
       operationId: opGetRetention
       requestBody:
         content:
@@ -5611,7 +5573,6 @@ paths:
       summary: Asks for the state of retention.
   /operations/GetStatus:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opGetStatus
       requestBody:
         content:
@@ -5637,7 +5598,6 @@ paths:
       summary: Asks for the state of a node and its cluster.
   /operations/GetStorage:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opGetStorage
       requestBody:
         content:
@@ -5669,7 +5629,6 @@ paths:
         again while the answer is [`Storage::pending`].
   /operations/GetTrash:
     post:
-      description: Needs a login, and the permission `push` or `delete` for `repository`.
       operationId: opGetTrash
       requestBody:
         content:
@@ -5696,7 +5655,6 @@ paths:
       summary: Asks for the deleted manifests and tags of a repository that can be restored.
   /operations/GetUsage:
     post:
-      description: Needs the permission `pull` for all repositories in `path`.
       operationId: opGetUsage
       requestBody:
         content:
@@ -5722,7 +5680,6 @@ paths:
       summary: Asks for the usage of a namespace and of its parts.
   /operations/ImportRobot:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opImportRobot
       requestBody:
         content:
@@ -5780,7 +5737,6 @@ paths:
         robot of this name has got its secret here.
   /operations/ImportUsers:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opImportUsers
       requestBody:
         content:
@@ -5818,7 +5774,6 @@ paths:
         that a hash from Harbor replaces an earlier one from Harbor.
   /operations/Inspect:
     post:
-      description: Needs the permission `pull` for `image`.
       operationId: opInspect
       requestBody:
         content:
@@ -5850,7 +5805,6 @@ paths:
       summary: Asks for the description of an image.
   /operations/ListAccess:
     post:
-      description: Needs the permission `own` for `repository`.
       operationId: opListAccess
       requestBody:
         content:
@@ -5876,7 +5830,6 @@ paths:
       summary: Asks for everybody who can reach a repository.
   /operations/ListAccounts:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opListAccounts
       requestBody:
         content:
@@ -5902,7 +5855,6 @@ paths:
       summary: Asks for accounts.
   /operations/ListBrokenImages:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opListBrokenImages
       requestBody:
         content:
@@ -5928,7 +5880,6 @@ paths:
       summary: Asks for a page of the images that need a suspect blob.
   /operations/ListDeletedRepositories:
     post:
-      description: Needs a login, and access to a repository.
       operationId: opListDeletedRepositories
       requestBody:
         content:
@@ -5957,7 +5908,6 @@ paths:
       summary: Asks for the first 10,000 repositories in the trash.
   /operations/ListDifferences:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opListDifferences
       requestBody:
         content:
@@ -5986,7 +5936,6 @@ paths:
       summary: Asks for all items of a rule that fail, are held, or are reported.
   /operations/ListExpiringRobots:
     post:
-      description: Needs the permission `manage`, and a password in place of a stored login.
       operationId: opListExpiringRobots
       requestBody:
         content:
@@ -6009,7 +5958,6 @@ paths:
       summary: Asks for a warning about each of the caller's robots that is in use, and whose secret expires soon or has expired.
   /operations/ListImages:
     post:
-      description: Needs the permission `pull` for `repository`.
       operationId: opListImages
       requestBody:
         content:
@@ -6050,7 +5998,6 @@ paths:
       summary: Asks for the tags of a repository.
   /operations/ListLogins:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opListLogins
       requestBody:
         content:
@@ -6076,7 +6023,6 @@ paths:
       summary: Asks for logins.
   /operations/ListMembers:
     post:
-      description: Needs the permission `own` for `namespace`.
       operationId: opListMembers
       requestBody:
         content:
@@ -6102,7 +6048,6 @@ paths:
       summary: Asks for everybody who has access to a repository of a namespace, each with the rule.
   /operations/ListNamespaces:
     post:
-      description: Needs a login, and access to a repository.
       operationId: opListNamespaces
       requestBody:
         content:
@@ -6125,7 +6070,6 @@ paths:
       summary: Asks for the names of the first 10,000 namespaces that the caller owns.
   /operations/ListRepositories:
     post:
-      description: Needs access to a repository.
       operationId: opListRepositories
       requestBody:
         content:
@@ -6154,7 +6098,6 @@ paths:
       summary: Asks for repositories.
   /operations/ListRobots:
     post:
-      description: Needs the permission `manage`, and a password in place of a stored login.
       operationId: opListRobots
       requestBody:
         content:
@@ -6175,7 +6118,6 @@ paths:
       summary: Asks for all robots.
   /operations/ListSources:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opListSources
       requestBody:
         content:
@@ -6198,7 +6140,6 @@ paths:
       summary: Asks for the sources of reports.
   /operations/ListUsers:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opListUsers
       requestBody:
         content:
@@ -6221,7 +6162,6 @@ paths:
       summary: Asks for all local users.
   /operations/ListWebhooks:
     post:
-      description: Needs the permission `own` for `namespace`.
       operationId: opListWebhooks
       requestBody:
         content:
@@ -6250,7 +6190,6 @@ paths:
       summary: Asks for the webhooks of a namespace.
   /operations/PlanNamespace:
     post:
-      description: Needs the permission `own` for `namespace`.
       operationId: opPlanNamespace
       requestBody:
         content:
@@ -6281,7 +6220,6 @@ paths:
       summary: Asks what a document would change in a namespace.
   /operations/PlanPolicy:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opPlanPolicy
       requestBody:
         content:
@@ -6308,7 +6246,6 @@ paths:
       summary: Asks what a document would change.
   /operations/PlanTag:
     post:
-      description: Needs the permission `pull` for `from`, and the permission `push` for `to`.
       operationId: opPlanTag
       requestBody:
         content:
@@ -6339,7 +6276,6 @@ paths:
       summary: Asks for the state that an image would have under the trust rules of a repository, before a promotion or a rollback.
   /operations/PlanTakeover:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opPlanTakeover
       requestBody:
         content:
@@ -6366,7 +6302,6 @@ paths:
       summary: Asks what this site's retention would remove if it became the home of a rule's repositories.
   /operations/PurgeImage:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opPurgeImage
       requestBody:
         content:
@@ -6413,7 +6348,6 @@ paths:
         something else holds stay.
   /operations/PurgeProxy:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opPurgeProxy
       requestBody:
         content:
@@ -6440,7 +6374,6 @@ paths:
       summary: Removes images from the pull-through cache.
   /operations/PurgeRepository:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opPurgeRepository
       requestBody:
         content:
@@ -6467,7 +6400,6 @@ paths:
       summary: Deletes a repository for good. If no repository has the name, it removes those of this name from the trash.
   /operations/ReleaseName:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opReleaseName
       requestBody:
         content:
@@ -6495,7 +6427,6 @@ paths:
       summary: Frees a name for another account. The answer is the number of released names.
   /operations/RemoveUser:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opRemoveUser
       requestBody:
         content:
@@ -6525,7 +6456,6 @@ paths:
       summary: Removes a local user. The name stays blocked until it is released, so that nobody inherits its permissions by accident.
   /operations/ResetPassword:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opResetPassword
       requestBody:
         content:
@@ -6561,7 +6491,6 @@ paths:
       summary: Gives a local user a new password, and ends their sessions.
   /operations/Rollback:
     post:
-      description: Needs the permission `push` for `repository`.
       operationId: opRollback
       requestBody:
         content:
@@ -6600,7 +6529,6 @@ paths:
       summary: Points a tag to an earlier target.
   /operations/RotateRobot:
     post:
-      description: Needs the permission `manage`, and a password in place of a stored login.
       operationId: opRotateRobot
       requestBody:
         content:
@@ -6637,7 +6565,6 @@ paths:
       summary: Gives a robot a new secret.
   /operations/SearchFindings:
     post:
-      description: Needs access to a repository.
       operationId: opSearchFindings
       requestBody:
         content:
@@ -6693,7 +6620,6 @@ paths:
       summary: Ranks the images, vulnerabilities or packages that have findings. Those that run come first, and then the worst.
   /operations/SetCollection:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opSetCollection
       requestBody:
         content:
@@ -6724,7 +6650,6 @@ paths:
       summary: Pauses or resumes garbage collection.
   /operations/SetDescription:
     post:
-      description: Needs the permission `push` for `repository`.
       operationId: opSetDescription
       requestBody:
         content:
@@ -6761,7 +6686,6 @@ paths:
       summary: Replaces the description of a repository.
   /operations/SetNamespaceQuota:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opSetNamespaceQuota
       requestBody:
         content:
@@ -6792,7 +6716,6 @@ paths:
       summary: Changes the quota of a namespace.
   /operations/ShowAccount:
     post:
-      description: Needs a place in `admins` or `auditors` of the policy.
       operationId: opShowAccount
       requestBody:
         content:
@@ -6818,7 +6741,6 @@ paths:
       summary: Asks for an account with its logins and secrets.
   /operations/SteerReplication:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opSteerReplication
       requestBody:
         content:
@@ -6850,7 +6772,6 @@ paths:
       summary: Gives an order to a rule. The answer has the rules that it has reached.
   /operations/SteerSite:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opSteerSite
       requestBody:
         content:
@@ -6881,7 +6802,6 @@ paths:
       summary: Changes the role of this site. The answer has the pairing that was meant.
   /operations/TagImage:
     post:
-      description: Needs the permission `pull` for `from`, and the permission `push` for `to`.
       operationId: opTagImage
       requestBody:
         content:
@@ -6919,7 +6839,6 @@ paths:
       summary: Gives an image a tag. In another repository, its platforms and signatures go with it. The answer is the digest.
   /operations/TestAccess:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opTestAccess
       requestBody:
         content:
@@ -6951,7 +6870,6 @@ paths:
       summary: Tries each source of people on one node.
   /operations/TestWebhook:
     post:
-      description: Needs the permission `own` for `namespace`.
       operationId: opTestWebhook
       requestBody:
         content:
@@ -6982,7 +6900,6 @@ paths:
       summary: Sends a test message to a webhook.
   /operations/TransferNamespace:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opTransferNamespace
       requestBody:
         content:
@@ -7023,7 +6940,6 @@ paths:
       summary: Gives a namespace with its images to other owners, and ends a suspension.
   /operations/UnblockAccount:
     post:
-      description: Needs a place in `admins` of the policy.
       operationId: opUnblockAccount
       requestBody:
         content:
@@ -7049,7 +6965,6 @@ paths:
       summary: Lets a blocked account log in again.
   /operations/Undelete:
     post:
-      description: Needs the permission `delete` for `repository`.
       operationId: opUndelete
       requestBody:
         content:
@@ -7080,7 +6995,6 @@ paths:
       summary: Restores a deleted tag with its manifest, or a deleted manifest with its tags.
   /operations/UndeleteRepository:
     post:
-      description: Needs the permission `delete` for `name`.
       operationId: opUndeleteRepository
       requestBody:
         content:
@@ -7112,7 +7026,6 @@ paths:
       summary: Restores the repository of a name that was deleted last.
   /operations/UndoRun:
     post:
-      description: Needs the permission `own` for the namespace of run `run`.
       operationId: opUndoRun
       requestBody:
         content:

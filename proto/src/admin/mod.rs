@@ -1,10 +1,9 @@
-//! Operator API: the requests (`ask`) and the JSON of their responses, one file per topic.
+//! Admin API: the requests (`requests`) and the JSON of their responses, one file per topic.
 
 pub mod access;
 pub mod accounts;
 pub mod addresses;
 pub mod adoption;
-pub mod ask;
 mod audit;
 mod backup;
 pub mod certificate;
@@ -16,7 +15,6 @@ pub mod load;
 pub mod namespaces;
 #[cfg(test)]
 mod openapi;
-pub mod operations;
 pub mod overview;
 pub mod own_access;
 pub mod ownership;
@@ -25,6 +23,7 @@ mod proxy;
 pub mod purge;
 pub mod replication;
 pub mod repositories;
+pub mod requests;
 pub mod retention;
 pub mod running;
 mod status;

@@ -1,6 +1,6 @@
-//! Writes the part of the OpenAPI document that follows from the table of requests.
+//! Writes the part of the OpenAPI document that follows from the table of requests. The server adds the permissions.
 
-use super::{ask::SCHEMAS, operations::Need};
+use super::requests::SCHEMAS;
 use crate::browse::Time;
 use schemars::{JsonSchema, Schema, SchemaGenerator, generate::SchemaSettings, json_schema};
 use serde_json::{Map, Value, json};
@@ -29,21 +29,18 @@ fn document() -> String {
     let mut generator = SchemaSettings::draft2020_12().into_generator();
     let mut paths = Map::new();
     let content = |schema: Schema| json!({"application/json": {"schema": schema}});
-    for (operation, schemas) in SCHEMAS.iter().filter(|(operation, _)| operation.is_public()) {
+    for (name, _, schemas) in SCHEMAS.iter().filter(|(_, is_public, _)| *is_public) {
         let [mut request, answer] = schemas(&mut generator);
-        let describe = |(need, fields): &(Need, &[&str])| need.describe(&format!("`{}`", fields.join("` or `")));
-        let needs: Vec<String> = operation.needs.iter().map(describe).collect();
         let post = json!({
-            "operationId": format!("{}{}", PREFIX.to_lowercase(), operation.name),
+            "operationId": format!("{}{name}", PREFIX.to_lowercase()),
             "summary": request.remove("description"),
-            "description": format!("Needs {}.", needs.join(", and ")),
             "requestBody": {"required": true, "content": content(request)},
             "responses": {
                 "200": {"description": "Success", "content": content(answer)},
                 "default": {"$ref": "#/components/responses/Errors"},
             },
         });
-        paths.insert(format!("/operations/{}", operation.name), json!({ "post": post }));
+        paths.insert(format!("/operations/{name}"), json!({ "post": post }));
     }
     let named = generator.take_definitions(true).into_iter();
     let schemas: Map<String, Value> = named.map(|(name, schema)| (format!("{PREFIX}{name}"), schema)).collect();
@@ -51,7 +48,7 @@ fn document() -> String {
     document.sort_all_objects();
     let text =
         serde_yaml_ng::to_string(&document).unwrap().replace("#/$defs/", &format!("#/components/schemas/{PREFIX}"));
-    format!("# Generated from proto/src/admin/ask.rs. Nodes serve it as a part of openapi.yaml.\n{text}")
+    format!("# Generated from proto/src/admin/requests.rs. Nodes serve it as a part of openapi.yaml.\n{text}")
 }
 
 #[test]

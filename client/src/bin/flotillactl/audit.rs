@@ -9,7 +9,7 @@ use crate::{
 use anyhow::{Context, ensure};
 use check::{Checker, Log, Report};
 use clap::Subcommand;
-use flotilla_proto::admin::ask::GetAuditMarks;
+use flotilla_proto::admin::requests::GetAuditMarks;
 use std::{
     fs::File,
     io::{BufRead, BufReader},

@@ -2,7 +2,7 @@
 
 use crate::{Node, output};
 use clap::Subcommand;
-use flotilla_proto::admin::{Backup as Archive, Moment, ask::GetBackup};
+use flotilla_proto::admin::{Backup as Archive, Moment, requests::GetBackup};
 
 #[derive(Subcommand)]
 pub(crate) enum Backup {

@@ -4,7 +4,7 @@ use crate::{Node, output, prepare};
 use clap::Subcommand;
 use flotilla_proto::admin::{
     Membership, Upgrade,
-    ask::{SetVoters, UpgradeCluster},
+    requests::{SetVoters, UpgradeCluster},
 };
 
 #[derive(Subcommand)]

@@ -4,7 +4,7 @@ use crate::{Node, output};
 use anyhow::Context;
 use clap::Args;
 use flotilla_client::admin::Error;
-use flotilla_proto::admin::{Event, Gap, ask::GetEvents};
+use flotilla_proto::admin::{Event, Gap, requests::GetEvents};
 use std::time::Duration;
 
 /// Interval at which new events are queried.

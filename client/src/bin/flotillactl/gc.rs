@@ -9,7 +9,7 @@ use crate::{
 use clap::{Args, Subcommand};
 use flotilla_proto::admin::{
     Collect, Collected, Collection,
-    ask::{GetCollection, SetCollection},
+    requests::{GetCollection, SetCollection},
 };
 use std::process::ExitCode;
 

@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use flotilla_client::admin;
 use flotilla_proto::{
-    admin::{ask::Inspect, retention},
+    admin::{requests::Inspect, retention},
     browse::{Former, Stamp},
     oci::{DigestPrefix, ImageName, Selector},
     trust::ImageState,

@@ -12,8 +12,8 @@ use flotilla_client::admin;
 use flotilla_proto::{
     admin::{
         Deleted,
-        ask::{self, DeleteImage, GetTrash, Inspect},
         purge::PurgeImage,
+        requests::{self, DeleteImage, GetTrash, Inspect},
     },
     oci::{Digest, DigestPrefix, ImageName, Selector},
 };
@@ -161,7 +161,7 @@ pub(crate) async fn undelete(node: &Node, Undelete { what }: Undelete) -> anyhow
         Selector::Tag(tag) => tag.to_string(),
         Selector::Digest(prefix) => whole(&asked, &repository, prefix).await?,
     };
-    let undeleted = asked.ask(ask::Undelete { repository, reference }).await?;
+    let undeleted = asked.ask(requests::Undelete { repository, reference }).await?;
     node.show(&undeleted, |undeleted| {
         let tags = undeleted.tags;
         line(&format!("{name} is restored; {tags} {} to it", if tags == 1 { "tag points" } else { "tags point" }))

@@ -8,7 +8,7 @@ use anyhow::Context;
 use clap::Args;
 use flotilla_client::words::command_line;
 use flotilla_proto::{
-    admin::ask::Inspect,
+    admin::requests::Inspect,
     browse::{Content, Image, Named},
     oci::ImageName,
 };

@@ -8,7 +8,7 @@ use crate::{
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 use flotilla_proto::{
-    admin::ask::{ListImages, ListRepositories, Wanted},
+    admin::requests::{ListImages, ListRepositories, Wanted},
     browse::{Order, Repository, Summary},
     oci::RepositoryName,
 };

@@ -11,7 +11,7 @@ use flotilla_client::{
 use flotilla_proto::{
     admin::{
         addresses::{CLUSTER_HEADER, GetAddresses},
-        ask::GetStatus,
+        requests::GetStatus,
     },
     oci::ImageName,
 };

@@ -4,7 +4,7 @@ use crate::{Node, output, status};
 use clap::Subcommand;
 use flotilla_proto::admin::{
     Membership,
-    ask::{GetStatus, PromoteNode, RemoveNode, ReplaceNode, TransferLeader},
+    requests::{GetStatus, PromoteNode, RemoveNode, ReplaceNode, TransferLeader},
 };
 
 #[derive(Subcommand)]

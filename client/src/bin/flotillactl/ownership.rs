@@ -4,8 +4,8 @@ use crate::{Node, output, repository::agrees};
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use flotilla_proto::admin::{
-    ask::Request,
     ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace},
+    requests::Request,
 };
 use std::io::{self, IsTerminal as _};
 

@@ -7,7 +7,7 @@ use crate::{
 use clap::Subcommand;
 use flotilla_proto::admin::{
     CacheStatus, Purged,
-    ask::{AcceptTag, GetProxy, PurgeProxy},
+    requests::{AcceptTag, GetProxy, PurgeProxy},
 };
 
 #[derive(Subcommand)]

@@ -10,8 +10,8 @@ use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use flotilla_client::admin;
 use flotilla_proto::{
-    admin::ask::{DeleteRepository, ListImages},
     admin::repositories::{GetDescription, SetDescription},
+    admin::requests::{DeleteRepository, ListImages},
     admin::retention::{DeletedRepository, ListDeletedRepositories, PurgeRepository, UndeleteRepository},
     browse,
     oci::{ImageName, RepositoryName},

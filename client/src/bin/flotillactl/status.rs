@@ -7,7 +7,7 @@ use crate::{
 use clap::Args;
 use flotilla_proto::admin::{
     Member, Status,
-    ask::GetStatus,
+    requests::GetStatus,
     stores::{BrokenImage, ListBrokenImages},
 };
 use std::{process::ExitCode, time::Duration};

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use flotilla_client::progress::{Done, Progress};
 use flotilla_proto::admin::{
     Decided,
-    ask::{TakeStore, YieldStore},
+    requests::{TakeStore, YieldStore},
     stores::{GetStores, ReplaceStore, SecondStore, StoreChange, Stores, SwitchStore},
 };
 use std::time::Duration;

@@ -8,7 +8,7 @@ use crate::{
 };
 use clap::Subcommand;
 use flotilla_proto::{
-    admin::ask::Inspect,
+    admin::requests::Inspect,
     trust::{self, Admission, System},
 };
 use serde::Serialize;

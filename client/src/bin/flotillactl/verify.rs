@@ -7,7 +7,7 @@ use crate::{
 use anyhow::Context;
 use clap::Args;
 use flotilla_client::progress::Progress;
-use flotilla_proto::admin::{Verification, Verify, ask::GetVerification};
+use flotilla_proto::admin::{Verification, Verify, requests::GetVerification};
 use std::{process::ExitCode, time::Duration};
 
 /// Interval at which the progress is queried.

@@ -6,7 +6,7 @@ use crate::{
 };
 use clap::Args;
 use flotilla_proto::{
-    admin::{Holder, ManifestHolders, Object, Why, ask::Explain},
+    admin::{Holder, ManifestHolders, Object, Why, requests::Explain},
     oci::{ImageName, Selector},
 };
 

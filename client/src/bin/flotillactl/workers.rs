@@ -5,7 +5,7 @@ use crate::{
     output::{self, Table},
 };
 use clap::Args;
-use flotilla_proto::admin::{Worker, Workers, ask::GetWorkers};
+use flotilla_proto::admin::{Worker, Workers, requests::GetWorkers};
 
 /// Show a node's background workers with their last success and last error
 ///

@@ -16,7 +16,7 @@ impl World {
     async fn list(&self) -> List {
         self.pass(false).await;
         assert_eq!(self.pass(false).await.changed, 0);
-        self.desk.review_adoption().await.unwrap().list.unwrap()
+        self.operator.review_adoption().await.unwrap().list.unwrap()
     }
 
     async fn refusal(&self, accepted: Option<&str>) -> String {
@@ -24,17 +24,17 @@ impl World {
     }
 
     async fn choose(&self, tag: Option<&str>, side: Side) -> anyhow::Result<Report> {
-        self.desk.resolve_adoption(ResolveAdoption::new("app".into(), tag.map(str::to_owned), side)).await?;
+        self.operator.run(ResolveAdoption::new("app".into(), tag.map(str::to_owned), side)).await?;
         Ok(self.pass(false).await)
     }
 
     async fn move_here(&self, tag: &str, to: &str) {
         let from = self.pull("app", tag).await.unwrap();
-        self.desk.rollback(Rollback { repository: "app".into(), tag: tag.into(), from, to: to.into() }).await.unwrap();
+        self.operator.run(Rollback { repository: "app".into(), tag: tag.into(), from, to: to.into() }).await.unwrap();
     }
 
     async fn problems(&self) -> String {
-        problems(&self.desk.adoption().await.unwrap()).concat()
+        problems(&self.operator.adoption().await.unwrap()).concat()
     }
 }
 
@@ -49,7 +49,7 @@ async fn changes_here_are_no_problem_but_must_be_accepted() {
     world.move_here("latest", &second).await;
     assert_eq!(world.list().await.hash, moved.hash);
 
-    world.desk.delete("app", &third).await.unwrap();
+    world.operator.delete("app", &third).await.unwrap();
     let deleted = world.list().await;
     assert_eq!(deleted.entries, 3);
     assert_eq!(world.problems().await, "");
@@ -87,7 +87,7 @@ async fn a_deleted_repository_is_adopted_again() {
     let world = World::new().await;
     let [untagged, tagged] = ["first", "second"].map(|label| world.old.image("app", "v1", label).0);
     world.pass(false).await;
-    world.desk.delete_repository("app").await.unwrap();
+    world.operator.delete_repository("app").await.unwrap();
     assert_eq!(world.list().await.entries, 3);
     world.choose(None, Side::There).await.unwrap();
     assert_eq!(world.pull("app", "v1").await, Some(tagged));
@@ -113,7 +113,7 @@ async fn a_repository_that_the_cache_hides_is_only_given_up_as_it_was_shown() {
         world.old.image("billing/api", tag, tag);
         assert_eq!(world.pass(false).await.left, 1);
         assert!(world.commit(None, true).await.is_err(), "nobody has seen the list with {tag}");
-        world.desk.review_adoption().await.unwrap();
+        world.operator.review_adoption().await.unwrap();
     }
     assert!(world.problems().await.contains("left 1 entry"));
     assert!(world.commit(None, true).await.unwrap().committed);

@@ -2,7 +2,7 @@
 
 use flotilla_base::config::{Config, Driver};
 use flotilla_client::admin::{self, SOCKET};
-use flotilla_proto::admin::{Collect, Collected, Collection, ask::GetCollection};
+use flotilla_proto::admin::{Collect, Collected, Collection, requests::GetCollection};
 use std::{fmt::Write as _, io::ErrorKind};
 
 /// Output of the command.
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
     use crate::admin;
     use flotilla_base::{config, lifecycle::Lifecycle};
-    use flotilla_proto::admin::{Delays, Queue, ask::Ask};
+    use flotilla_proto::admin::{Delays, Queue, requests::AdminRequest};
 
     #[tokio::test]
     async fn the_running_node_is_asked_and_its_answer_is_what_scripts_read() {
@@ -121,14 +121,14 @@ mod tests {
         // A node that refuses to delete.
         lifecycle.spawn(admin::socket::serve(listener, lifecycle.clone(), |_, json| async move {
             let answer = match serde_json::from_slice(&json).unwrap() {
-                Ask::Collect(Collect { dry_run: false, .. }) => {
+                AdminRequest::Collect(Collect { dry_run: false, .. }) => {
                     return (409, r#"{"error":"not today: nothing was deleted"}"#.into());
                 }
-                Ask::Collect(_) => {
+                AdminRequest::Collect(_) => {
                     let (blobs, manifests) = (vec!["sha256:b".into()], vec!["sha256:m".into()]);
                     serde_json::to_vec(&Collected { marked: 3, blobs, manifests, ..Collected::default() })
                 }
-                Ask::GetCollection(_) => {
+                AdminRequest::GetCollection(_) => {
                     let queue = |name: &str| Queue { name: name.into(), waiting: 5, due: 1, ..Queue::default() };
                     let delays = Delays { grace_ms: 86_400_000, delete_ms: 1_800_000, ..Delays::default() };
                     serde_json::to_vec(&Collection { delays, queues: vec![queue("links")], ..Collection::default() })

@@ -100,9 +100,9 @@ async fn a_pull_from_the_trash_gets_advice_and_is_reported_until_the_undelete() 
     cluster.metadata.apply(Command::SweepManifests(wire::SweepManifests { limit: 10, untagged: true })).unwrap();
     assert!(advice(&digest).await.contains("garbage collection has moved it"));
     assert!(cluster.registries[0].misses().problems()[0].contains(&digest));
-    cluster.desk().undelete("app", &digest).await.unwrap();
+    cluster.operator().undelete("app", &digest).await.unwrap();
     assert_eq!(cluster.registries[0].misses().problems(), [""; 0]);
-    cluster.desk().delete_repository("app").await.unwrap();
+    cluster.operator().delete_repository("app").await.unwrap();
     assert!(advice(&digest).await.contains("flotillactl repository undelete app"));
 }
 
@@ -149,7 +149,10 @@ async fn an_image_that_expired_just_before_a_pause_returns_with_its_signatures()
     cluster.metadata.apply(Command::SetGcMode(pause)).unwrap();
     cluster.get(&sbom_path).await.expect(404);
 
-    crate::admin::Desk::new(cluster.registries[0].clone()).undelete("app", &image.to_string()).await.unwrap();
+    crate::admin::testing::TestOperator::new(cluster.registries[0].clone())
+        .undelete("app", &image.to_string())
+        .await
+        .unwrap();
     cluster.get(&format!("/v2/app/manifests/{signature}")).await.expect(200);
     cluster.get(&sbom_path).await.expect(200);
 }

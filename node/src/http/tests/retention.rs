@@ -4,7 +4,7 @@ use super::{
     accounts::{Stage, basic},
     *,
 };
-use crate::admin::Desk;
+use crate::admin::testing::TestOperator;
 use flotilla_metadata::{Outcome, state::invariants};
 use flotilla_proto::admin::retention::Rollback;
 use serde_json::{Value, json};
@@ -41,8 +41,8 @@ impl Cluster {
         self.by("ann", Method::GET, &format!("/api/v1/images/{name}"), "").await.expect(200).json()
     }
 
-    pub(super) fn desk(&self) -> Desk {
-        Desk::new(self.registries[0].clone())
+    pub(super) fn operator(&self) -> TestOperator {
+        TestOperator::new(self.registries[0].clone())
     }
 }
 
@@ -80,11 +80,11 @@ async fn no_way_changes_an_immutable_tag() {
     let results = cluster.by("ann", Method::POST, "/api/v1/delete/pay/api", &body).await.expect(200).json();
     said.extend([0, 1].map(|at| results["results"][at]["error"]["message"].to_string()));
     let (repository, tag, from, to) = ("pay/api".to_owned(), "v1".to_owned(), first.to_string(), second.to_string());
-    let desk = cluster.desk();
+    let operator = cluster.operator();
     let by_operator = [
-        desk.delete("pay/api", "v1").await,
-        desk.delete_repository("pay/api").await,
-        desk.rollback(Rollback { repository, tag, from, to }).await,
+        operator.delete("pay/api", "v1").await,
+        operator.delete_repository("pay/api").await,
+        operator.run(Rollback { repository, tag, from, to }).await,
     ];
     said.extend(by_operator.map(|refused| refused.unwrap_err().to_string()));
     assert!(said.iter().all(|text| text.contains("the tag pay/api:v1 is immutable")), "{said:#?}");
@@ -156,7 +156,7 @@ async fn a_rule_can_give_rights_for_some_tags() {
 async fn a_quota_counts_what_images_reference() {
     let stage = stage("quotas: [{namespace: pay, bytes: 304B}, {namespace: pay/small, bytes: 50}]").await;
     let cluster = &stage.cluster;
-    let used = async || cluster.desk().usage("pay".to_owned()).await.unwrap().total.bytes;
+    let used = async || cluster.operator().usage("pay".to_owned()).await.unwrap().total.bytes;
     let put = async |name: &str, layer: &[u8]| {
         let blobs = [(cluster.push_blob(name, b"{}").await, 2), (cluster.push_blob(name, layer).await, layer.len())];
         cluster.put(&format!("/v2/{name}/manifests/v1"), &[], manifest(&blobs, "")).await
@@ -189,7 +189,7 @@ async fn a_quota_counts_what_images_reference() {
     let undelete = json!({"references": [digest_of(index.as_bytes()).to_string()]}).to_string();
     let results = cluster.by("ann", Method::POST, "/api/v1/undelete/pay/api", &undelete).await.json();
     assert_eq!(results["results"][0]["error"]["code"], "DENIED");
-    cluster.desk().delete_repository("pay").await.unwrap();
+    cluster.operator().delete_repository("pay").await.unwrap();
     cluster.send(Method::PUT, &by_digest, &fields, index).await.expect(201);
     assert_eq!(used().await, 302);
     assert_eq!(invariants::violations(&*cluster.metadata.snapshot()).unwrap(), [""; 0]);
@@ -214,9 +214,9 @@ async fn a_tag_has_a_history_of_ten_moves() {
     assert_eq!(history().await, pushed[..11]);
     let back =
         Rollback { repository: "app".into(), tag: "latest".into(), from: pushed[0].clone(), to: pushed[1].clone() };
-    cluster.desk().rollback(back.clone()).await.unwrap();
+    cluster.operator().run(back.clone()).await.unwrap();
     assert_eq!(history().await[..3], [1, 0, 1].map(|at| pushed[at].clone()));
-    assert!(cluster.desk().rollback(back).await.unwrap_err().to_string().contains("changed by somebody else"));
+    assert!(cluster.operator().run(back).await.unwrap_err().to_string().contains("changed by somebody else"));
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use super::{
     accounts::{Stage, basic},
     *,
 };
-use crate::admin::Desk;
+use crate::admin::testing::TestOperator;
 use flotilla_metadata::state::invariants;
 use flotilla_proto::{
     admin::access::Plan,
@@ -68,7 +68,7 @@ impl Site {
         let cluster = &self.stage.cluster;
         let text = format!("{}\n{keys}", self.open);
         let (plan, record) = cluster.access.management().unwrap().plan_with_record(&text).await.unwrap();
-        Desk::new(cluster.registries[0].clone()).with_trust(plan, None, record).await.unwrap().into()
+        TestOperator::new(cluster.registries[0].clone()).with_trust(plan, None, record).await.unwrap().into()
     }
 
     async fn push(&self, name: &str, tag: &str) -> Digest {

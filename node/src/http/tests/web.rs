@@ -4,21 +4,20 @@ use super::{
     access::{access, seed},
     *,
 };
-use crate::{admin::Desk, auth::Logins, browse::Browser, http::Web, ui::assets};
+use crate::{admin::Admin, auth::Logins, browse::Browser, http::Web, ui::assets};
 use flotilla_base::config::Served;
 use std::time::Duration;
 
 pub(super) const OURS: (&str, &str) = ("sec-fetch-site", "same-origin");
 
-pub(super) fn parts(registry: &Registry, metadata: &Arc<LocalStore>) -> Web {
+pub(super) fn parts(registry: &Registry, metadata: &Arc<LocalStore>, access: &Arc<Access>) -> Web {
     Web {
         ui: Served::Always,
         api: Served::Always,
         browser: Browser::new(registry.clone()),
         logins: Some(Logins::new(metadata.clone(), "c")),
         observers: Vec::new(),
-        status: Box::new(|| unreachable!("nobody may see the cluster")),
-        desk: Desk::new(registry.clone()),
+        admin: Admin::new(registry.clone(), access.clone(), None, Lifecycle::new(), None),
     }
 }
 

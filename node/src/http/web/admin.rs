@@ -18,11 +18,11 @@ use flotilla_proto::admin::{
     Event,
     access::{ApplyPolicy, GetPolicy, PlanPolicy},
     accounts::{BlockAccount, Details, ListAccounts, ShowAccount, UnblockAccount},
-    ask::{GetCollection, GetEvents, GetProxy, PurgeProxy, SetCollection},
     namespaces::GetNamespace,
     overview::{DescribeNamespaces, GetPolicyHistory, NamespaceTable},
     ownership::{CreateNamespace, DeleteNamespace, SetNamespaceQuota, TransferNamespace},
     replication::{GetReplication, Order, SteerReplication},
+    requests::{GetCollection, GetEvents, GetProxy, PurgeProxy, SetCollection},
     storage::GetStorage,
 };
 use http::Response;
@@ -91,7 +91,7 @@ impl Page<'_> {
         };
         let mut error = None;
         if self.is_post {
-            match self.ask_for_effects(creation.clone()).await {
+            match self.ask(creation.clone()).await {
                 Ok(change) => return self.show_changed(creation.namespace, change).await,
                 Err(refusal) => error = Some(refusal),
             }
@@ -134,13 +134,11 @@ impl Page<'_> {
 
     async fn change_ownership(&self, namespace: String, dry_run: bool) -> Result<OwnershipEffects, Error> {
         match self.field("action").as_str() {
-            "quota" => self.ask_for_effects(SetNamespaceQuota { namespace, quota: self.field("quota") }).await,
-            "delete" => {
-                self.ask_for_effects(DeleteNamespace { namespace, force: self.is_ticked("force"), dry_run }).await
-            }
+            "quota" => self.ask(SetNamespaceQuota { namespace, quota: self.field("quota") }).await,
+            "delete" => self.ask(DeleteNamespace { namespace, force: self.is_ticked("force"), dry_run }).await,
             "transfer" => {
                 let keep_team = self.is_ticked("keep_team");
-                self.ask_for_effects(TransferNamespace { namespace, owners: self.owners(), keep_team, dry_run }).await
+                self.ask(TransferNamespace { namespace, owners: self.owners(), keep_team, dry_run }).await
             }
             _ => Err(INCOMPLETE),
         }
@@ -255,13 +253,13 @@ impl Page<'_> {
 
     /// If somebody else has changed the policy meanwhile, the plan shows what the draft would take back.
     async fn plan_policy(&self, draft: &mut Draft) -> Result<DocumentPlan, Error> {
-        let plan = self.ask_for_plan(PlanPolicy { text: draft.text.clone() }).await?;
+        let plan = self.ask(PlanPolicy { text: draft.text.clone() }).await?;
         if plan.version == draft.replaces {
             return Ok(plan);
         }
 
         draft.text = based_on(&draft.text, plan.version);
-        let mut plan = self.ask_for_plan(PlanPolicy { text: draft.text.clone() }).await?;
+        let mut plan = self.ask(PlanPolicy { text: draft.text.clone() }).await?;
         let warning = format!(
             "Version {} was applied while you were editing. Check that these changes do not undo it.",
             plan.version

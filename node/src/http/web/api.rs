@@ -17,7 +17,6 @@ use crate::{
         route::is_read,
         v2::endpoint::PathError,
     },
-    ui::assets::OPENAPI,
 };
 use flotilla_metadata::backup;
 use http::{Method, Response};
@@ -33,7 +32,7 @@ struct References {
 /// Answers a request for the path after `/api/v1/`.
 pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Response<Body>, Error> {
     if path == "openapi.json" && is_read(&call.head.method) {
-        return Ok(json(&*OPENAPI));
+        return Ok(json(&*operations::OPENAPI));
     }
     if path == "password" {
         return match call.head.method {
@@ -45,7 +44,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
     let target = Target::of_api(path)?;
     let gives_secret = call.head.method == Method::POST
         && matches!(target, Target::Robots(RobotAction::All | RobotAction::Rotate))
-        || matches!(target, Target::Operation(operation) if operations::gives_secret(operation));
+        || matches!(target, Target::Operation(operation) if operation.returns_secret);
     let freshness = if gives_secret { Freshness::Now } else { Freshness::Recent };
     let caller = call.http_server.caller_as_of(call.head, call.who, freshness).await;
     let error = match backup::fail_if_missing(async { run(call, &caller.clone()?, &target).await }).await {
@@ -123,7 +122,7 @@ async fn run(call: &Call<'_>, caller: &Caller, target: &Target) -> Result<Respon
         {
             Err(Error::ForeignPage)
         }
-        Target::Operation(operation) => call.operation_as_json(caller, *operation).await,
+        Target::Operation(operation) => call.operation_as_json(caller, operation).await,
         Target::Robots(action) => call.robots_as_json(caller, *action).await,
         Target::Scan(None) => call.due_scan(caller).await,
         Target::Scan(Some((name, digest))) => call.record_scan(caller, name, *digest).await,

@@ -2,12 +2,14 @@
 
 use super::{
     Web, field,
+    operations::route_error,
     target::{Change, Form, Read},
 };
 use crate::{
-    admin::{IfPresent, storage::untagged_removal},
+    admin::{Invocation, User, storage::untagged_removal},
     auth::{Caller, Delete, Denied, Grant, Kind, Pull, Right, Role},
     browse::{Download, Found, Selection},
+    gc,
     http::{
         HttpServer, Origin,
         audit::{self, Act, Who},
@@ -15,10 +17,11 @@ use crate::{
         error::{self, Error, refused_write},
         headers,
         query::Query,
-        request_info::{self, RequestId},
+        request_info::RequestId,
         v2::endpoint::PathError,
     },
-    registry::{self, Selected},
+    registry::Selected,
+    replication,
     ui::{
         Answer, Frame, Markup,
         cluster::{self, Cluster},
@@ -28,6 +31,7 @@ use crate::{
 use bytes::Bytes;
 use flotilla_base::config::address;
 use flotilla_proto::{
+    admin::requests::{DeleteImage, Undelete},
     browse::Order,
     oci::{Digest, Reference, RepositoryName},
 };
@@ -172,17 +176,15 @@ impl<'a> Call<'a> {
             }
             Read::Cluster if !self.observes(caller) => return Err(Error::NoObserver),
             Read::Cluster => {
-                let (desk, failed) = (self.web.desk.clone(), |error| registry::Error::Internal(format!("{error:#}")));
-                let collection = browser.in_turn(move || desk.collection()).await?.map_err(failed)?;
-                let trash_period = self.http_server.registry().metadata().view()?.trash_period_ms()?;
-                let state = Cluster::new(
-                    (self.web.status)().await.map_err(failed)?,
-                    collection,
-                    self.web.desk.known_rules().map_err(failed)?,
-                )
-                .with_trash_period(trash_period)
-                .with_untagged_removal(untagged_removal(&self.http_server.registry().metadata().view()?)?)
-                .with_sites(self.web.desk.known_sites().map_err(failed)?);
+                let status = self.web.admin.status(false).await.map_err(route_error)?;
+                let view = self.http_server.registry().metadata().view()?;
+                let read = move || -> Result<Cluster, flotilla_metadata::Error> {
+                    Ok(Cluster::new(status, gc::status(&view)?, replication::describe(&view)?)
+                        .with_trash_period(view.trash_period_ms()?)
+                        .with_untagged_removal(untagged_removal(&view)?)
+                        .with_sites(replication::homes::describe(&view)?))
+                };
+                let state = browser.in_turn(read).await??;
                 show(caller, frame, state, cluster::page)
             }
         };
@@ -222,7 +224,7 @@ impl<'a> Call<'a> {
         Ok(response)
     }
 
-    /// Runs the delete or undelete of operators for each reference, with the statuses and audit lines of the REST API. `auth` is for the audit log.
+    /// Deletes or undeletes each reference, with the statuses and audit lines of the REST API. `auth` is for the audit log.
     pub(super) async fn change(
         &self,
         caller: &Caller,
@@ -231,9 +233,7 @@ impl<'a> Call<'a> {
         references: Vec<String>,
         auth: Option<&'static str>,
     ) -> Result<Vec<Outcome>, Error> {
-        let request = request_info::describe(self.head, caller, self.origin);
-        let grant = self.delete_grant(caller, name)?.for_request(request.clone());
-        let desk = self.web.desk.clone().for_request(request);
+        let repository = self.delete_grant(caller, name)?.repository().to_string();
 
         let mut outcomes = Vec::<Outcome>::new();
         for (selected, reference) in selected(&references)?.into_iter().zip(references) {
@@ -243,14 +243,20 @@ impl<'a> Call<'a> {
                 outcomes.push(Outcome { reference, error: Some(outage) });
                 continue;
             }
-            let (event, result) = match (change, &selected.reference) {
-                (Change::Delete, Reference::Tag(_)) => ("untag", desk.delete_image(&grant, &selected).await),
-                (Change::Delete, Reference::Digest(_)) => ("delete", desk.delete_image(&grant, &selected).await),
-                (Change::Undelete, _) => {
-                    ("undelete", desk.undelete_image(&grant, &selected, IfPresent::Succeed).await.map(drop))
+            // These routes know no roles: only the rules of the policy count, as in `/v2/`.
+            let user = User { role: Role::User, ..self.user(caller, auth) };
+            let (event, result) = match change {
+                Change::Delete => {
+                    let event = if matches!(selected.reference, Reference::Tag(_)) { "untag" } else { "delete" };
+                    let request = DeleteImage { repository: repository.clone(), reference: reference.clone() };
+                    (event, self.web.admin.call_from_route(user, Invocation::of(request)).await)
+                }
+                Change::Undelete => {
+                    let request = Undelete { repository: repository.clone(), reference: reference.clone() };
+                    ("undelete", self.web.admin.call_from_route(user, Invocation::of(request)).await.map(drop))
                 }
             };
-            let error = result.err().map(|error| Failure::of(&error.into()));
+            let error = result.err().map(|error| Failure::of(&route_error(error)));
             let status = error.as_ref().map_or(StatusCode::OK, |failure| failure.status);
             self.audit(Act { event, status, repository: Some(name), reference: Some(&selected.reference), auth }).await;
             outcomes.push(Outcome { reference, error });

@@ -3,7 +3,7 @@
 //! `Authorization`.
 //!
 //! A request passes a barrier, has its login checked, and gets one answer from `browse`. The API sends that
-//! value as JSON, and `ui` shows it as HTML. Operators get the same answers (`admin::images`). The pages of owners
+//! value as JSON, and `ui` shows it as HTML. Operators get the same answers (`admin::handlers::images`). The pages of owners
 //! and admins only call operations. The charts of the overview come from `metadata::state::usage_days`, which apply
 //! writes with pushes and with the counts of pulls.
 
@@ -27,17 +27,13 @@ mod users;
 pub(super) use call::Call;
 
 use super::{body::Body, headers, http_server::Setup, origin::Origin, route::Route};
-use crate::{admin::Desk, auth::Logins, browse::Browser};
+use crate::{admin::Admin, auth::Logins, browse::Browser};
 use flotilla_base::config::Served;
-use flotilla_proto::admin::Status;
-use futures_util::future::BoxFuture;
 use http::{HeaderValue, Response, StatusCode, header, request::Parts};
+use std::sync::Arc;
 
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
-
-/// Returns the status of this node, as operators get it.
-pub(crate) type GetStatus = Box<dyn Fn() -> BoxFuture<'static, anyhow::Result<Status>> + Send + Sync>;
 
 /// Components and settings of the web page and its API.
 pub(crate) struct Web {
@@ -51,10 +47,8 @@ pub(crate) struct Web {
     pub logins: Option<Logins>,
     /// Users who may see the cluster. In an open registry, everybody may.
     pub observers: Vec<String>,
-    /// Source of the nodes' state.
-    pub status: GetStatus,
-    /// Source of the state of garbage collection.
-    pub desk: Desk,
+    /// Runs the operations behind forms and routes.
+    pub admin: Arc<Admin>,
 }
 
 /// Marks a response whose content never changes.

@@ -1,4 +1,4 @@
-//! The operations of the table of requests, for the API and for the forms of the page.
+//! Calls the handlers of admin operations: for `/api/v1/operations`, for the REST routes, and for the forms of the web UI.
 
 use super::{
     Call,
@@ -7,11 +7,8 @@ use super::{
     ui::AUTH,
 };
 use crate::{
-    admin::{ExplainObstacle, Reply, User},
-    auth::{
-        self, Caller, Obstacle, Role,
-        plan::{DocumentPlan, OwnershipEffects},
-    },
+    admin::{self, ExplainObstacle, Handler, Invocation, OPERATIONS, Operation, User},
+    auth::{self, Caller, Obstacle, Role},
     http::{
         audit::Act,
         body::Body,
@@ -19,87 +16,116 @@ use crate::{
         headers,
         query::Query,
         request_info,
-        v2::endpoint::PathError,
     },
     registry,
-    ui::{Frame, Markup, sentences},
+    ui::{Frame, Markup, assets, sentences},
 };
-use flotilla_proto::admin::{
-    access::Plan,
-    ask::{Ask, Request},
-    operations::Operation,
-    ownership::NamespaceChange,
-};
+use flotilla_metadata as metadata;
+use flotilla_proto::admin::requests::AdminRequest;
 use http::{Response, StatusCode};
 use serde_json::{Map, Value};
+use std::sync::LazyLock;
 
 /// Largest request, and its message. The largest document fits, also with its escapes.
 pub(super) const LIMIT: (usize, &str) = (256 << 10, "the body is larger than 256 KiB");
 /// The same for admins and auditors, who send the policy.
 pub(super) const ROLE_LIMIT: (usize, &str) = (4 << 20, "the body is larger than 4 MiB");
 
-/// True if the answer is a secret. Then the source of a person is asked again first.
-pub(super) fn gives_secret(operation: Operation) -> bool {
-    matches!(operation.name, "CreateRobot" | "RotateRobot" | "AddUser" | "ResetPassword")
+/// Description of `/api/v1`.
+pub(super) static OPENAPI: LazyLock<Value> = LazyLock::new(|| {
+    let mut document = assets::openapi();
+    for operation in OPERATIONS.iter().filter(|operation| operation.is_public) {
+        let path = format!("/operations/{}", operation.name);
+        document["paths"][path]["post"]["description"] = operation.describe_permissions().into();
+    }
+    document
+});
+
+/// The error of an operation or a form: each refusal has the status 409.
+fn operation_error(error: admin::Error, explain: ExplainObstacle) -> Error {
+    if error.is_refusal() { registry::Error::Conflict(error.describe(explain)).into() } else { route_error(error) }
 }
 
-fn internal(cause: impl ToString) -> Error {
-    registry::Error::Internal(cause.to_string()).into()
+/// The error of a REST route: each kind has its own status.
+pub(super) fn route_error(error: admin::Error) -> Error {
+    let error = match error {
+        admin::Error::Access(error) => return error.into(),
+        admin::Error::Incomplete { cause, .. } => return route_error(*cause),
+        admin::Error::Registry(error) => error,
+        admin::Error::Metadata(error) => error.into(),
+        admin::Error::Forbidden(reason) => registry::Error::Forbidden(reason),
+        admin::Error::Malformed(reason) => registry::Error::Invalid(reason),
+        admin::Error::Refused(reason) => registry::Error::Conflict(reason),
+        admin::Error::Busy => registry::Error::Busy,
+        admin::Error::NoRepository { name, .. } | admin::Error::NotFound(name) => registry::Error::NameUnknown(name),
+        admin::Error::Panicked(cause) => registry::Error::Internal(cause.to_string()),
+        admin::Error::Failed(cause) => {
+            let known =
+                cause.downcast().or_else(|cause| cause.downcast::<metadata::Error>().map(registry::Error::from));
+            known.unwrap_or_else(|cause| registry::Error::Internal(format!("{cause:#}")))
+        }
+    };
+    error.into()
 }
 
 impl Call<'_> {
     pub(super) async fn operation_as_json(
         &self,
         caller: &Caller,
-        operation: Operation,
+        operation: &Operation,
     ) -> Result<Response<Body>, Error> {
         let limit = if self.http_server.access().policy().role(caller) == Role::User { LIMIT } else { ROLE_LIMIT };
         let mut fields: Map<String, Value> = self.json_within(limit, "expected a JSON object").await?;
         fields.insert("ask".to_owned(), operation.name.into());
-        let ask = serde_json::from_value(fields.into())
+        let request: AdminRequest = serde_json::from_value(fields.into())
             .map_err(|error| auth::Error::Invalid(format!("invalid request: {:.300}", error.to_string())))?;
-        let reply = self.operate(caller, ask, None, Obstacle::to_string).await?;
-        Ok(headers::json(reply.into_json().map_err(internal)?))
+        Ok(headers::json(self.operate(caller, request.into(), None, Obstacle::to_string).await?))
     }
 
-    /// The caller of an operation, with the newest policy.
-    pub(super) async fn sender_of(
+    /// The caller as a user of the admin API, under the newest policy that this node has.
+    pub(super) fn user(&self, caller: &Caller, auth: Option<&'static str>) -> User {
+        let policy = self.http_server.access().newest_policy();
+        User {
+            caller: caller.clone(),
+            role: policy.role(caller),
+            policy,
+            request: request_info::describe(self.head, caller, self.origin),
+            auth: auth.unwrap_or(caller.method()),
+        }
+    }
+
+    /// The caller as a user of `operation`. A right that was just given or taken counts.
+    pub(super) async fn confirmed_user(
         &self,
         caller: &Caller,
-        ask: &Ask,
+        operation: &Operation,
         auth: Option<&'static str>,
     ) -> Result<User, Error> {
         let access = self.http_server.access();
-        // Strangers are refused without a wait. For all others, a right that was just given or taken counts.
+        // Strangers are refused without a wait.
         let is_stranger = *caller == Caller::Anonymous && !access.policy().admits(caller);
-        // The status matters most when there is no leader.
-        if !is_stranger && !matches!(ask, Ask::GetStatus(_)) {
+        if !is_stranger && operation.needs_leader {
             self.web.browser.confirm().await?;
         }
-        Ok(User {
-            caller: if gives_secret(ask.operation()) { access.afresh(caller).await? } else { caller.clone() },
-            policy: access.newest_policy(),
-            request: request_info::describe(self.head, caller, self.origin),
-            auth: auth.unwrap_or(caller.method()),
-        })
+        let caller = if operation.returns_secret { access.afresh(caller).await? } else { caller.clone() };
+        Ok(self.user(&caller, auth))
     }
 
-    pub(super) async fn operate(
+    pub(super) async fn operate<T: Send + 'static>(
         &self,
         caller: &Caller,
-        ask: Ask,
+        invocation: Invocation<T>,
         auth: Option<&'static str>,
         explain: ExplainObstacle,
-    ) -> Result<Reply, Error> {
-        let operators = self.http_server.operators().ok_or(PathError::NotFound)?;
-        let access = self.http_server.access();
-        let is_anonymous = *caller == Caller::Anonymous;
-        let user = self.sender_of(caller, &ask, auth).await?;
-        match operators.answer_user(user, ask, explain).await {
-            Err(registry::Error::Forbidden(_)) if is_anonymous && access.checks_credentials() => {
+    ) -> Result<T, Error> {
+        let user = self.confirmed_user(caller, &invocation.operation, auth).await?;
+        match self.web.admin.call(user, invocation).await {
+            Err(admin::Error::Forbidden(_))
+                if *caller == Caller::Anonymous && self.http_server.access().checks_credentials() =>
+            {
                 Err(Error::Unauthenticated)
             }
-            Err(denied @ registry::Error::Forbidden(_)) => {
+            Err(denied @ admin::Error::Forbidden(_)) => {
                 self.audit(Act {
                     event: "denied",
                     status: StatusCode::FORBIDDEN,
@@ -108,9 +134,9 @@ impl Call<'_> {
                     auth,
                 })
                 .await;
-                Err(denied.into())
+                Err(route_error(denied))
             }
-            answer => Ok(answer?),
+            result => result.map_err(|error| operation_error(error, explain)),
         }
     }
 }
@@ -125,35 +151,12 @@ pub(super) struct Page<'a> {
 }
 
 impl Page<'_> {
-    async fn operate(&self, ask: Ask) -> Result<Reply, Error> {
-        if ask.changes() && !self.is_post {
+    pub(super) async fn ask<T: Send + 'static>(&self, request: impl Handler<T>) -> Result<T, Error> {
+        let invocation = Invocation::of(request);
+        if invocation.changes() && !self.is_post {
             return Err(Error::Method { allow: "POST" });
         }
-        self.call.operate(self.caller, ask, AUTH, sentences::obstacle).await
-    }
-
-    pub(super) async fn ask<R: Request>(&self, request: R) -> Result<R::Answer, Error> {
-        let json = self.operate(request.into()).await?.into_json().map_err(internal)?;
-        serde_json::from_slice(&json).map_err(internal)
-    }
-
-    /// Like [`Page::ask`], but returns the typed plan.
-    pub(super) async fn ask_for_plan(&self, request: impl Request<Answer = Plan>) -> Result<DocumentPlan, Error> {
-        match self.operate(request.into()).await? {
-            Reply::Plan(plan) => Ok(*plan),
-            _ => Err(internal("the operation has no typed plan")),
-        }
-    }
-
-    /// Like [`Page::ask`], but returns the typed effects.
-    pub(super) async fn ask_for_effects(
-        &self,
-        request: impl Request<Answer = NamespaceChange>,
-    ) -> Result<OwnershipEffects, Error> {
-        match self.operate(request.into()).await? {
-            Reply::Ownership(effects) => Ok(effects),
-            _ => Err(internal("the operation has no typed effects")),
-        }
+        self.call.operate(self.caller, invocation, AUTH, sentences::obstacle).await
     }
 
     /// A field of the form, without the spaces at its ends.

@@ -7,8 +7,8 @@ use crate::{
 };
 use flotilla_proto::{
     admin::{
-        ask::{DeleteRepository, ListImages},
         repositories::{GetChart, GetDescription, PlanTag, SetDescription, TagImage},
+        requests::{DeleteRepository, ListImages},
         retention::{ListDeletedRepositories, Rollback, UndeleteRepository},
     },
     browse::Repository,

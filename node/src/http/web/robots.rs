@@ -3,13 +3,13 @@
 use super::{
     Call,
     call::{Failure, html, json},
-    operations::Page,
+    operations::{Page, route_error},
     see_other,
     target::RobotAction,
     ui::AUTH,
 };
 use crate::{
-    admin::{ChangedRobot, RobotAuthority},
+    admin::{self, Handler, Invocation, User},
     auth::{
         Caller, NotVerified, Role,
         robots::{Manager, Robots},
@@ -23,14 +23,17 @@ use crate::{
     },
     ui::{Frame, robots, sentences},
 };
-use flotilla_proto::admin::{
-    access::{
-        CheckPatterns, CreateRobot, Credentials, DeleteRobot, EditRobot, ListExpiringRobots, ListRobots, RotateRobot,
-    },
-    ask::Ask,
+use flotilla_proto::admin::access::{
+    CheckPatterns, CreateRobot, Credentials, DeleteRobot, EditRobot, ListExpiringRobots, ListRobots, RotateRobot,
 };
 use http::{Response, StatusCode};
 use serde_json::json;
+
+enum RobotChange {
+    Create(CreateRobot),
+    Rotate(RotateRobot),
+    Delete(DeleteRobot),
+}
 
 impl Call<'_> {
     /// Answers a request to the API.
@@ -38,19 +41,19 @@ impl Call<'_> {
         let rotates_itself =
             action == RobotAction::Rotate && matches!(caller, Caller::Robot(robot) if robot.has_team());
         if !rotates_itself {
-            let (all, manager) = self.manager(caller)?;
+            self.manager(caller)?;
             if action == RobotAction::All && is_read(&self.head.method) {
-                return Ok(json(&all.list(&manager).await?));
+                return Ok(json(&self.manage_robots(caller, ListRobots {}, None).await?));
             }
         }
         let change = match action {
-            RobotAction::All => {
-                Ask::CreateRobot(self.json(r#"expected a body like {"name": "ci", "allow": ["pay/**:pull"]}"#).await?)
-            }
+            RobotAction::All => RobotChange::Create(
+                self.json(r#"expected a body like {"name": "ci", "allow": ["pay/**:pull"]}"#).await?,
+            ),
             RobotAction::Rotate => {
-                Ask::RotateRobot(self.json(r#"expected a body like {"name": "ci", "overlap": "1d"}"#).await?)
+                RobotChange::Rotate(self.json(r#"expected a body like {"name": "ci", "overlap": "1d"}"#).await?)
             }
-            RobotAction::Delete => Ask::DeleteRobot(self.json(r#"expected a body like {"name": "ci"}"#).await?),
+            RobotAction::Delete => RobotChange::Delete(self.json(r#"expected a body like {"name": "ci"}"#).await?),
         };
         Ok(self.change_robot(caller, change, None).await?.map_or_else(|| json(&json!({})), |given| json(&given)))
     }
@@ -79,15 +82,15 @@ impl Call<'_> {
         }
         let change = match action {
             _ if form.is_none() => None,
-            RobotAction::All => Some(Ask::CreateRobot(typed.clone())),
+            RobotAction::All => Some(RobotChange::Create(typed.clone())),
             RobotAction::Delete if field("sure").is_none() => {
                 return Ok(html(StatusCode::OK, robots::deletion(frame, &name)));
             }
-            RobotAction::Delete => Some(Ask::DeleteRobot(DeleteRobot { name })),
+            RobotAction::Delete => Some(RobotChange::Delete(DeleteRobot { name })),
             RobotAction::Rotate if field("overlap").is_none() => {
                 return Ok(html(StatusCode::OK, robots::rotation(frame, &name)));
             }
-            RobotAction::Rotate => Some(Ask::RotateRobot(RotateRobot { name, overlap: field("overlap"), life })),
+            RobotAction::Rotate => Some(RobotChange::Rotate(RotateRobot { name, overlap: field("overlap"), life })),
         };
         let mut failure = None;
         if let Some(change) = change {
@@ -102,8 +105,9 @@ impl Call<'_> {
             }
         }
         let typed = if action == RobotAction::All { typed } else { CreateRobot::default() };
-        let (list, message) = (all.list(&manager).await?, failure.as_ref().map(|failure| failure.message.as_str()));
-        let expiring = all.expiring(&manager).await?;
+        let message = failure.as_ref().map(|failure| failure.message.as_str());
+        let list = self.manage_robots(caller, ListRobots {}, AUTH).await?;
+        let expiring = self.manage_robots(caller, ListExpiringRobots::default(), AUTH).await?;
         let page = robots::page(frame, &list, &manager.patterns(), &typed, message, &expiring);
         Ok(html(failure.map_or(StatusCode::OK, |failure| failure.status), page))
     }
@@ -114,8 +118,7 @@ impl Call<'_> {
             repositories: allow.iter().filter_map(|entry| Some(entry.split_once(':')?.0.to_owned())).collect(),
         };
 
-        let reply = self.operate(caller, check.into(), AUTH, sentences::obstacle).await.ok();
-        reply.and_then(|reply| serde_json::from_slice(&reply.into_json().ok()?).ok()).unwrap_or_default()
+        self.operate(caller, Invocation::of(check), AUTH, sentences::obstacle).await.unwrap_or_default()
     }
 
     fn manager(&self, caller: &Caller) -> Result<(&Robots, Manager), Error> {
@@ -127,33 +130,44 @@ impl Call<'_> {
     async fn change_robot(
         &self,
         caller: &Caller,
-        ask: Ask,
+        change: RobotChange,
         auth: Option<&'static str>,
     ) -> Result<Option<Credentials>, Error> {
-        let (event, typed_name, allow) = match &ask {
-            Ask::CreateRobot(asked) => ("create", &asked.name, asked.allow.as_slice()),
-            Ask::RotateRobot(asked) => ("rotate", &asked.name, &[][..]),
-            Ask::DeleteRobot(asked) => ("delete", &asked.name, &[][..]),
-            _ => return Err(Error::NoManager),
+        let (event, typed_name, allow) = match &change {
+            RobotChange::Create(request) => ("create", request.name.clone(), request.allow.clone()),
+            RobotChange::Rotate(request) => ("rotate", request.name.clone(), Vec::new()),
+            RobotChange::Delete(request) => ("delete", request.name.clone(), Vec::new()),
         };
-        let result = self.make_change(caller, ask.clone(), auth == AUTH).await;
+        let with_name = |credentials: Credentials| (credentials.robot.full_name(), Some(credentials));
+        let result = match change {
+            RobotChange::Create(request) => self.manage_robots(caller, request, auth).await.map(with_name),
+            RobotChange::Rotate(request) => self.manage_robots(caller, request, auth).await.map(with_name),
+            RobotChange::Delete(request) => {
+                self.manage_robots(caller, request, auth).await.map(|deleted| (deleted.full_name, None))
+            }
+        };
 
-        let name = result.as_ref().map_or(typed_name, |changed| &changed.full_name);
+        let name = result.as_ref().map_or(&typed_name, |(full_name, _)| full_name);
         let status = result.as_ref().map_or_else(|error| error::classify(error).0, |_| StatusCode::OK);
         let act = Act { event, status, repository: None, reference: None, auth };
-        self.write_audit(|id| audit::robot_line(self.head, self.who, id, &act, name, allow)).await;
-        Ok(result?.credentials)
+        self.write_audit(|id| audit::robot_line(self.head, self.who, id, &act, name, &allow)).await;
+        Ok(result?.1)
     }
 
-    async fn make_change(&self, caller: &Caller, ask: Ask, is_from_page: bool) -> Result<ChangedRobot, Error> {
-        let user = self.sender_of(caller, &ask, None).await?;
-        // As released, `/api/v1/robots` asks only for the right `manage`.
-        let authority = if is_from_page && user.policy.role(&user.caller) == Role::Admin {
-            RobotAuthority::Manager(Manager::of_admin(user.caller))
-        } else {
-            RobotAuthority::of(&user.policy, &user.caller, &ask).ok_or(Error::NoManager)?
-        };
-        Ok(authority.change(self.http_server.access(), ask).await?)
+    /// Runs an operation about robots. An admin manages all robots in the web UI, but `/api/v1/robots` knows only the right `manage`.
+    async fn manage_robots<T: Send + 'static>(
+        &self,
+        caller: &Caller,
+        request: impl Handler<T>,
+        auth: Option<&'static str>,
+    ) -> Result<T, Error> {
+        let invocation = Invocation::of(request);
+        let user = self.confirmed_user(caller, &invocation.operation, auth).await?;
+        let role = if auth == AUTH && user.role == Role::Admin { Role::Admin } else { Role::User };
+        self.web.admin.call_from_route(User { role, ..user }, invocation).await.map_err(|error| match error {
+            admin::Error::Forbidden(_) => Error::NoManager,
+            error => route_error(error),
+        })
     }
 }
 

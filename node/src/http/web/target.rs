@@ -1,8 +1,11 @@
 //! Paths of the web page and of its API.
 
-use crate::{http::v2::endpoint::PathError, ui::admin::Section};
+use crate::{
+    admin::{OPERATIONS, Operation},
+    http::v2::endpoint::PathError,
+    ui::admin::Section,
+};
 use flotilla_proto::{
-    admin::{ask::Ask, operations::Operation},
     oci::{Digest, DigestPrefix, Reference, ReferenceError, RepositoryName},
     trust::TEXT_BYTES_MAX,
 };
@@ -23,7 +26,7 @@ pub(super) enum Target {
     /// The report of the source with this name. Only the API has this.
     Running(String),
     /// Only the API has this.
-    Operation(Operation),
+    Operation(&'static Operation),
     /// A page that consists of operations.
     Work(Work),
 }
@@ -155,8 +158,8 @@ impl Target {
             }
             "running" => return Ok(Self::Running(rest.into_owned())),
             "operations" => {
-                let found = Ask::OPERATIONS.iter().find(|operation| operation.is_public() && operation.name == rest);
-                return found.copied().map(Self::Operation).ok_or(PathError::NotFound);
+                let found = OPERATIONS.iter().find(|operation| operation.is_public && operation.name == rest);
+                return found.map(Self::Operation).ok_or(PathError::NotFound);
             }
             "tags" => Read::Tags(rest.parse()?),
             "untagged" => Read::Untagged(rest.parse()?),

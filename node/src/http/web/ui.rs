@@ -155,8 +155,8 @@ impl Visit<'_> {
         let has_role = policy.role(&caller) != Role::User;
         self.frame.manages = policy.manages(&caller) || policy.role(&caller) == Role::Admin;
         self.frame.has_namespaces = has_role || policy.scope_of(&caller, Right::Own).is_some();
-        if has_role && let Some(operators) = call.http_server.operators() {
-            self.frame.problems = Some(operators.known_problems().await.len());
+        if has_role {
+            self.frame.problems = call.web.admin.known_problems().await.map(|problems| problems.len());
         }
 
         let is_first_page = path.is_empty() && call.head.uri.query().is_none() && policy.role(&caller) == Role::Admin;

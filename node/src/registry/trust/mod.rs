@@ -24,6 +24,7 @@ pub(crate) mod image_state;
 pub(crate) mod report_cache;
 mod reports;
 mod runnable;
+pub(crate) mod scanner_metrics;
 mod scans;
 mod signers;
 mod survey;

@@ -59,7 +59,7 @@ async fn ten_thousand_tags_come_back_just_before_undo_ends() {
     }
     // Each image had a signature and a referrer of 10 bytes.
     assert_eq!(used - world.used("app"), removals.bytes + 250 * 20);
-    let undone = world.desk.undo(1).await.unwrap();
+    let undone = world.operator.undo(1).await.unwrap();
     assert_eq!((undone.tags, undone.left), (10_000, 0));
     world.wait(30 * DAY);
     assert_eq!(world.run().await, 0, "the wrong rule is still in force");
@@ -77,7 +77,7 @@ async fn it_waits_for_collection_and_for_room_in_the_feed() {
     world.apply_command(mode(wire::GcMode::Paused));
     world.apply("retention: [{repositories: [app], tags: ['pr-*'], pushed: 1d}]").await;
     assert_eq!(world.run().await, 0);
-    assert!(world.desk.retention().await.unwrap().waits.unwrap().contains("garbage collection is not on"));
+    assert!(world.operator.retention().await.unwrap().waits.unwrap().contains("garbage collection is not on"));
 
     let settings = Some(wire::EventSettings { on: true, keep_ms: DAY, bytes_max: 100_000 });
     world.apply_command(Command::ConfigureEvents(wire::ConfigureEvents { settings, endpoints: Vec::new() }));
@@ -86,7 +86,7 @@ async fn it_waits_for_collection_and_for_room_in_the_feed() {
     let removed = world.run().await;
     assert!((100..2_000).contains(&removed), "{removed}");
     assert_eq!(world.view().cluster().unwrap().events.unwrap().dropped, 0);
-    assert!(world.desk.retention().await.unwrap().waits.unwrap().contains("events.size"));
+    assert!(world.operator.retention().await.unwrap().waits.unwrap().contains("events.size"));
     world.wait(DAY);
     world.store.advance(Duration::from_secs(1)).unwrap();
     assert!(world.run().await > 0);
@@ -147,7 +147,7 @@ async fn older_data_is_counted_beside_pushes_and_counts_as_pushed_at_the_upgrade
     (0..2_100).for_each(|n| world.push(["pay/a", "pay/b"][n as usize % 2], 10 + n, &[], &[format!("old-{n}")]));
     world.wait(100 * DAY);
     world.raise(flotilla_proto::metadata::MINIMUM_LEVEL);
-    assert!(world.desk.usage(String::new()).await.unwrap().counting);
+    assert!(world.operator.usage(String::new()).await.unwrap().counting);
     world.check();
     for n in 0..200 {
         let repository = ["pay/a", "pay/b"][n as usize % 2];
@@ -156,7 +156,7 @@ async fn older_data_is_counted_beside_pushes_and_counts_as_pushed_at_the_upgrade
     }
     world.check();
     world.store.advance(Duration::from_secs(1)).unwrap();
-    let usage = world.desk.usage("pay".to_owned()).await.unwrap();
+    let usage = world.operator.usage("pay".to_owned()).await.unwrap();
     // Each repository has the three shared layers.
     assert_eq!((usage.counting, usage.total.bytes, usage.parts.len()), (false, 2_100 * 10 + 2 * 3 * 100, 2));
     world.check();

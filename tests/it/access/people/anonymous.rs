@@ -2,7 +2,7 @@
 //! of `routes` and `operations`, whose tables are checked against the router, like the one here.
 
 use super::{operations::PUBLIC, routes, *};
-use flotilla_proto::admin::ask::Ask;
+use flotilla_proto::admin::requests::AdminRequest;
 use flotilla_tests::{process::run, programs::operator};
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
@@ -130,7 +130,7 @@ impl Registry {
         requests.extend(routes::rows().into_iter().map(|row| (row.request, row.body, false)));
 
         let public: Value = serde_yaml_ng::from_str(PUBLIC).unwrap();
-        for name in Ask::NAMES {
+        for name in AdminRequest::NAMES {
             requests.push((format!("POST /api/v1/operations/{name}"), public[name][1].to_string().into(), false));
         }
         requests

@@ -1,7 +1,7 @@
 //! Every operation of the table of requests, and every other route that changes state, with every kind of caller.
 
 use super::{provider::Provider, *};
-use flotilla_proto::admin::ask::Ask;
+use flotilla_proto::admin::requests::AdminRequest;
 use flotilla_tests::identity::github;
 
 const POLICY: &str = r#"
@@ -175,7 +175,7 @@ async fn each_operation_and_route_admits_exactly_its_callers() {
     ]);
     let public: Value = serde_yaml_ng::from_str(PUBLIC).unwrap();
     let mut flaws = Vec::new();
-    for operation in Ask::NAMES {
+    for operation in AdminRequest::NAMES {
         for (caller, authorization, has) in &callers {
             let answer = operate(node, authorization, operation, &public[operation][1]).await;
             let (status, body) = (answer.status.as_u16(), text(&answer));

@@ -1,7 +1,7 @@
 //! The history of usage follows pushes and pulls, and both histories stay within their limits.
 
 use super::*;
-use crate::admin::usage::{days_of_namespaces, days_of_registry, of_namespace};
+use crate::admin::testing::usage::{days_of_namespaces, days_of_registry, of_namespace};
 use flotilla_proto::admin::overview::Day;
 
 impl Site {

@@ -56,14 +56,14 @@ async fn history(seed: u64) -> usize {
             5 if world.has("app", image) => world.sign("app", image),
             5 => _ = world.blob("app", 100 + image, 7),
             // Both are refused if there is no such image.
-            6 => _ = world.desk.delete("app", &reference).await,
-            7 => _ = world.desk.undelete("app", &reference).await,
+            6 => _ = world.operator.delete("app", &reference).await,
+            7 => _ = world.operator.undelete("app", &reference).await,
             8 => {
                 running = image;
                 world.report(&[format!("app@{}", digest(image))]).await;
             }
             9 => {
-                world.desk.delete_repository("app").await.unwrap();
+                world.operator.delete_repository("app").await.unwrap();
                 world.pass(DAY).await;
                 world.check();
                 world.undelete_repository("app").await.unwrap();
@@ -78,7 +78,7 @@ async fn history(seed: u64) -> usize {
     }
     world.report(&[]).await;
     for tag in world.tags("app") {
-        world.desk.delete("app", &tag).await.unwrap();
+        world.operator.delete("app", &tag).await.unwrap();
     }
     for _ in 0..8 {
         world.pass(4 * DAY).await;

@@ -187,7 +187,7 @@ async fn case(seed: u64) -> usize {
     let mut deleted = BTreeSet::new();
     for ((repository, _), image, _) in naive.tags.iter().filter(|tag| is_bystander(tag) && tag.1 >= 3) {
         let is_deleted =
-            random.random_bool(0.5) && world.desk.delete(repository, &digest(*image).to_string()).await.is_ok();
+            random.random_bool(0.5) && world.operator.delete(repository, &digest(*image).to_string()).await.is_ok();
         deleted.extend(is_deleted.then_some((*repository, *image)));
     }
     naive.tags.retain(|(name, image, _)| !deleted.contains(&(name.0, *image)));
@@ -195,7 +195,7 @@ async fn case(seed: u64) -> usize {
         world.wait(wait);
         world.collect();
     }
-    let undone = world.desk.undo(1).await.unwrap();
+    let undone = world.operator.undo(1).await.unwrap();
     assert_eq!(
         (undone.tags, undone.left, naive.missing(&world)),
         (removed.len() as u64, 0, BTreeSet::new()),

@@ -30,12 +30,12 @@ impl World {
     }
 
     async fn undelete(&self, image: u32) {
-        self.desk.undelete("app", &digest(image).to_string()).await.unwrap();
+        self.operator.undelete("app", &digest(image).to_string()).await.unwrap();
     }
 
     pub(super) async fn undelete_repository(&self, new_name: &str) -> anyhow::Result<()> {
         let request = UndeleteRepository { name: "app".to_owned(), new_name: Some(new_name.to_owned()) };
-        self.desk.undelete_repository(request).await
+        Ok(self.operator.run(request).await?)
     }
 }
 
@@ -63,7 +63,7 @@ async fn untagged_images_pass_the_trash_and_one_resume_admits_all_that_are_due()
     world.pass(DAY).await;
     assert!(world.has_tripped() && !world.has("app", 2) && world.has("app", 28));
     world.undelete(2).await;
-    world.desk.set_mode("on", "").await.unwrap();
+    world.operator.set_mode("on", "").await.unwrap();
     for _ in 0..4 {
         world.pass(DAY).await;
     }
@@ -83,7 +83,7 @@ async fn steady_retention_trips_the_breaker_only_until_it_is_confirmed() {
         world.try_apply(policy, number).await.unwrap();
         world.pass(DAY).await;
         assert_eq!(world.has_tripped(), number.is_none());
-        world.desk.set_mode("on", "").await.unwrap();
+        world.operator.set_mode("on", "").await.unwrap();
         for day in 1..6 {
             world.push_builds(day * 10..day * 10 + 10);
             world
@@ -121,7 +121,7 @@ async fn a_pull_of_a_platform_keeps_an_untagged_index_for_pulled() {
     }
     world.pass(30 * DAY).await;
     assert!(world.has("app", 10) && !world.has("other", 10));
-    let why = world.desk.why(Some("app"), &digest(10).to_string()).await.unwrap();
+    let why = world.operator.why(Some("app"), &digest(10).to_string()).await.unwrap();
     assert!(why.places[0].manifest.as_ref().unwrap().kept.as_ref().unwrap().contains("in use"));
     world.pass(DAY).await;
     assert!(!world.has("app", 10));
@@ -165,12 +165,15 @@ async fn what_runs_stays_until_its_silent_source_is_forgotten() {
     world.apply(STRICTEST).await;
     world.pass(100 * DAY).await;
     assert_eq!(world.tags("app"), ["b2", "index"]);
-    assert!(world.has("app", 1) && world.desk.running_sources().await.unwrap()[0].silent);
+    assert!(
+        world.has("app", 1)
+            && world.operator.run(flotilla_proto::admin::running::ListSources {}).await.unwrap()[0].silent
+    );
     world.check();
-    world.desk.forget_source("prod").await.unwrap();
+    world.operator.run(flotilla_proto::admin::running::ForgetSource { name: "prod".to_owned() }).await.unwrap();
     world.pass(2 * DAY).await;
     assert!(world.tags("app").is_empty() && !world.has("app", 1));
-    assert!(world.desk.running_sources().await.unwrap().is_empty());
+    assert!(world.operator.run(flotilla_proto::admin::running::ListSources {}).await.unwrap().is_empty());
     world.check();
 }
 
@@ -202,13 +205,13 @@ async fn a_rule_removes_untagged_images_as_a_run() {
     world.push_builds(1..2);
     let before = world.content();
     world.pass(3 * DAY - 1).await;
-    assert_eq!(world.desk.usage("app".to_owned()).await.unwrap().total.untagged_bytes, 220);
+    assert_eq!(world.operator.usage("app".to_owned()).await.unwrap().total.untagged_bytes, 220);
     world.pass(1_000).await;
     assert!(!world.has("app", 10));
     assert_eq!(world.tags("app"), ["b1"]);
     world.pass(7 * DAY - 1).await;
     world.check();
-    let undone = world.desk.undo(1).await.unwrap();
+    let undone = world.operator.undo(1).await.unwrap();
     assert_eq!((undone.untagged, undone.left), (1, 0));
     world.pass(DAY).await;
     assert_eq!(world.content(), before);
@@ -268,18 +271,18 @@ async fn a_repository_returns_within_undo_unless_it_is_purged() {
     let mut world = World::new();
     world.try_apply("undo: 7d", None).await.unwrap();
     world.push_builds(0..3);
-    world.desk.delete_repository("app").await.unwrap();
+    world.operator.delete_repository("app").await.unwrap();
     assert_eq!(world.used("app"), 0);
     world.push_builds(3..4);
     world.pass(7 * DAY - 1).await;
     assert!(world.undelete_repository("app").await.unwrap_err().to_string().contains("--as"));
-    world.desk.purge_repository("app").await.unwrap();
+    world.operator.purge_repository("app").await.unwrap();
     world.undelete_repository("team/rescued").await.unwrap();
     assert_eq!((world.tags("team/rescued").len(), world.used("team")), (3, 330));
     world.undelete_repository("app").await.unwrap_err();
     world.check();
-    world.desk.delete_repository("team/rescued").await.unwrap();
-    world.desk.purge_repository("team/rescued").await.unwrap();
+    world.operator.delete_repository("team/rescued").await.unwrap();
+    world.operator.purge_repository("team/rescued").await.unwrap();
     world.collect();
     assert_eq!(world.view().cluster().unwrap().blobs, 0);
     world.check();
@@ -391,7 +394,7 @@ async fn a_restored_repository_is_left_alone_for_undo() {
     world.push("app", 0, &[], NO_TAGS);
     world.push_builds(1..2);
     let before = world.content();
-    world.desk.delete_repository("app").await.unwrap();
+    world.operator.delete_repository("app").await.unwrap();
     world.pass(DAY).await;
     world.undelete_repository("app").await.unwrap();
     world.pass(2 * DAY - 1_000).await;
@@ -422,7 +425,7 @@ async fn deletes_that_trip_the_breaker_do_not_stop_confirmed_retention() {
     let mut world = World::with_breaker();
     world.apply("retention: [{repositories: other, tags: '*', last: 1}]").await;
     world.push_builds(0..10);
-    world.desk.delete_repository("app").await.unwrap();
+    world.operator.delete_repository("app").await.unwrap();
     assert!(world.has_tripped());
 
     (20..23).for_each(|n| world.push("other", n, &[], &[format!("b{n}")]));
@@ -430,7 +433,7 @@ async fn deletes_that_trip_the_breaker_do_not_stop_confirmed_retention() {
     assert_eq!(world.tags("other"), ["b22"]);
 
     world.pass(30 * DAY).await;
-    assert_eq!(world.desk.undo(1).await.unwrap().tags, 2, "the trash lasts as long as the pause");
+    assert_eq!(world.operator.undo(1).await.unwrap().tags, 2, "the trash lasts as long as the pause");
     world.check();
 }
 

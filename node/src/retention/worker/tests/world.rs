@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    admin::Desk,
+    admin::testing::TestOperator,
     auth::{self, Access, Grant, Listing},
     registry::Settings,
     retention::running::RunningImages,
@@ -28,7 +28,7 @@ pub(crate) const NO_TAGS: &[&str] = &[];
 pub(crate) struct World {
     pub store: Arc<LocalStore>,
     pub registry: Registry,
-    pub desk: Desk,
+    pub operator: TestOperator,
     access: Access,
     worker: Retention,
     reads: Arc<AtomicU64>,
@@ -98,9 +98,9 @@ impl World {
         let (store, reads) = (Arc::new(LocalStore::at_level(level)), Arc::<AtomicU64>::default());
         let counting = Arc::new(Counting(store.clone(), reads.clone()));
         let registry = Registry::new(counting, Arc::new(Memory::new()), Lifecycle::new(), Settings::default());
-        let (desk, worker) = (Desk::new(registry.clone()), Retention::new(registry.clone()));
+        let (operator, worker) = (TestOperator::new(registry.clone()), Retention::new(registry.clone()));
         let access = Access::open().with_state(store.clone(), None);
-        Self { store, registry, desk, access, worker, reads, ids: AtomicU64::new(1) }
+        Self { store, registry, operator, access, worker, reads, ids: AtomicU64::new(1) }
     }
 
     pub(crate) fn raise(&self, level: u32) {
@@ -202,7 +202,7 @@ impl World {
     }
 
     pub(crate) async fn delete(&self, repository: &str, image: u32) {
-        self.desk.delete(repository, &digest(image).to_string()).await.unwrap();
+        self.operator.delete(repository, &digest(image).to_string()).await.unwrap();
     }
 
     pub(crate) async fn report(&self, images: &[String]) {

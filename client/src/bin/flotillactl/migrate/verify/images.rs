@@ -11,8 +11,8 @@ use flotilla_client::{
 };
 use flotilla_proto::{
     admin::{
-        ask::{GetProxy, Inspect, ListImages, ListRepositories},
         namespaces::namespace_of,
+        requests::{GetProxy, Inspect, ListImages, ListRepositories},
     },
     browse::Summary,
     trust::Admission,

@@ -1,0 +1,42 @@
+//! The handlers of all admin operations, by subject. `quotas` and `trust` only serve other handlers.
+
+mod accounts;
+mod adoption;
+mod certificate;
+mod events;
+mod gc;
+mod images;
+mod namespaces;
+mod nodes;
+pub(super) mod overview;
+mod ownership;
+mod policy;
+mod proxy;
+pub(crate) mod purge;
+mod quotas;
+mod replication;
+mod retention;
+mod robots;
+mod running;
+pub(crate) mod status;
+pub(crate) mod storage;
+mod stores;
+mod tags;
+mod trash;
+pub(super) mod trust;
+mod upgrade;
+pub(crate) mod usage;
+mod webhooks;
+mod why;
+
+/// What nearly every handler needs.
+mod prelude {
+    pub(super) use crate::admin::{
+        audit::{AuditEvent, text, valid},
+        context::Context,
+        error::{Error, Result, refuse},
+        handler::{Effect, Handler},
+        permissions::{Requirement, permissions},
+    };
+    pub(super) use tokio::task::spawn_blocking;
+}

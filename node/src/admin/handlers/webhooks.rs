@@ -1,0 +1,186 @@
+//! The webhooks of a namespace.
+
+use super::prelude::*;
+use crate::{admin::names, auth::suspension, webhooks::namespace as webhooks};
+use flotilla_metadata::View;
+use flotilla_proto::{
+    admin::namespaces::{
+        AddWebhook, ConfirmWebhook, DeleteWebhook, Delivery, HarborFormat, ListWebhooks, TestWebhook, Webhook,
+    },
+    browse::Time,
+    metadata::{ALL_WEBHOOKS_MAX, WEBHOOKS_MAX},
+    oci::{RepositoryName, Tag},
+    wire::metadata as wire,
+};
+
+impl Handler for ListWebhooks {
+    const PERMISSIONS: &[Requirement<Self>] = permissions![OwnNamespace(namespace)];
+    const EFFECT: Effect<Self> = Effect::Reads;
+
+    async fn run(self, context: &Context) -> Result<Vec<Webhook>> {
+        let namespace = &self.namespace;
+        let view = context.view().await?;
+        let hosts = webhooks::allowed_hosts(&view)?;
+        let suspended = suspension::explain(&view, namespace)?;
+        let describe = |(_, name, record): (String, String, wire::Webhook)| {
+            let target = record.target.unwrap_or_default();
+            Webhook {
+                problem: webhooks::usable_url(&target, &hosts).err().or_else(|| suspended.clone()),
+                harbor_format: target.harbor_format.map(|_| match target.harbor_format() {
+                    wire::HarborFormat::Default => HarborFormat::Default,
+                    wire::HarborFormat::CloudEvents => HarborFormat::CloudEvents,
+                }),
+                name,
+                origin: target.origin,
+                added_by: target.added_by,
+                paused: false,
+                chat: target.chat,
+                events: target.events,
+                deliveries: record.deliveries.into_iter().map(delivery).collect(),
+            }
+        };
+        let mut all: Vec<Webhook> =
+            view.webhooks(Some(names::namespace(namespace)?))?.into_iter().map(describe).collect();
+        drop(view);
+
+        for webhook in &mut all {
+            webhook.paused = context.access().pauses_webhooks_of(&webhook.added_by).await?;
+            if webhook.paused && webhook.problem.is_none() {
+                webhook.problem =
+                    Some("the user who added it has lost their access, and no owner has confirmed it".to_owned());
+            }
+        }
+        Ok(all)
+    }
+}
+
+impl Handler for AddWebhook {
+    const PERMISSIONS: &[Requirement<Self>] = permissions![OwnNamespace(namespace)];
+    const EFFECT: Effect<Self> = Effect::Changes(|request| webhook_event("create", &request.namespace, &request.name));
+
+    async fn run(self, context: &Context) -> Result<()> {
+        let added = DeleteWebhook { namespace: self.namespace.clone(), name: self.name.clone() };
+        add(context, self).await?;
+
+        // A transfer that has overtaken this request has not seen the webhook.
+        if context
+            .restricted_user()
+            .is_some_and(|user| !context.access().newest_policy().owns(&user.caller, &added.namespace))
+        {
+            added.run(context).await?;
+            refuse!("you no longer own this namespace");
+        }
+        Ok(())
+    }
+}
+
+impl Handler for ConfirmWebhook {
+    const PERMISSIONS: &[Requirement<Self>] = permissions![OwnNamespace(namespace)];
+    const EFFECT: Effect<Self> = Effect::Changes(|request| webhook_event("confirm", &request.namespace, &request.name));
+
+    async fn run(self, context: &Context) -> Result<()> {
+        let Self { namespace, name } = self;
+        let target =
+            wire::WebhookTarget { added_by: context.who(), ..target_of(&context.view().await?, &namespace, &name)? };
+        let command = wire::SetWebhook { namespace, name, expected_id: target.id.clone(), target: Some(target) };
+        if context.change(command).await?.count == 0 {
+            refuse!("somebody else has just changed this webhook");
+        }
+        Ok(())
+    }
+}
+
+impl Handler for DeleteWebhook {
+    const PERMISSIONS: &[Requirement<Self>] = permissions![OwnNamespace(namespace)];
+    const EFFECT: Effect<Self> = Effect::Changes(|request| webhook_event("delete", &request.namespace, &request.name));
+
+    async fn run(self, context: &Context) -> Result<()> {
+        let Self { namespace, name } = self;
+        let expected_id = target_of(&context.view().await?, &namespace, &name)?.id;
+        let done = context.change(wire::SetWebhook { namespace, name, expected_id, target: None }).await?;
+        if done.count == 0 {
+            refuse!("somebody else has just changed this webhook");
+        }
+        Ok(())
+    }
+}
+
+impl Handler for TestWebhook {
+    const PERMISSIONS: &[Requirement<Self>] = permissions![OwnNamespace(namespace)];
+    const EFFECT: Effect<Self> = Effect::Changes(|request| webhook_event("test", &request.namespace, &request.name));
+
+    async fn run(self, context: &Context) -> Result<Delivery> {
+        let Self { namespace, name } = self;
+        let target = target_of(&context.view().await?, &namespace, &name)?;
+        if let Some(reason) = suspension::explain(&context.metadata().view()?, &namespace)? {
+            refuse!("{reason}");
+        }
+        let receiver = webhooks::Receiver { namespace: &namespace, name: &name, target: &target };
+        let sent =
+            context.services()?.webhook_sender.send_test(context.metadata().view()?, receiver, context.actor()).await?;
+        context
+            .change(wire::RecordDeliveries {
+                namespace,
+                name,
+                id: target.id,
+                cursor: 0,
+                deliveries: vec![sent.clone()],
+            })
+            .await?;
+        Ok(delivery(sent))
+    }
+}
+
+async fn add(context: &Context, mut asked: AddWebhook) -> Result<()> {
+    let format = harbor_format(&mut asked)?;
+    if asked.name.parse::<Tag>().is_err() {
+        refuse!("the name of a webhook has up to 128 letters, digits and `._-`, like team-chat");
+    }
+    let view = context.view().await?;
+    let target = webhooks::target(&asked, context.who(), &webhooks::allowed_hosts(&view)?).map_err(Error::Refused)?;
+    let target = Some(wire::WebhookTarget { harbor_format: format.map(i32::from), ..target });
+    let AddWebhook { namespace, name, .. } = asked;
+    let present = view.webhook(names::namespace(&namespace)?, &name)?.and_then(|webhook| webhook.target);
+    drop(view);
+    let expected_id = present.filter(webhooks::has_lost_secrets).unwrap_or_default().id;
+    let command = wire::SetWebhook { namespace: namespace.clone(), name: name.clone(), expected_id, target };
+    if context.change(command).await?.count > 0 {
+        return Ok(());
+    }
+    Err(Error::Refused(match context.metadata().view()?.webhook(&namespace, &name)? {
+        Some(_) => format!("there is a webhook {name} already: delete it first, or choose another name"),
+        None => format!("a namespace has at most {WEBHOOKS_MAX} webhooks, and the registry {ALL_WEBHOOKS_MAX}"),
+    }))
+}
+
+/// The stored form of a webhook's format. Limits its events to those that the format has.
+fn harbor_format(webhook: &mut AddWebhook) -> Result<Option<wire::HarborFormat>> {
+    let Some(format) = webhook.format else { return Ok(None) };
+    if webhook.chat {
+        refuse!("a webhook sends either chat messages or one of Harbor's formats");
+    }
+    if !webhook.events.iter().all(|event| HarborFormat::EVENTS.contains(&event.as_str())) {
+        refuse!("Harbor's formats support only the events push and delete");
+    }
+    if webhook.events.is_empty() {
+        webhook.events = HarborFormat::EVENTS.map(str::to_owned).into();
+    }
+
+    Ok(Some(match format {
+        HarborFormat::Default => wire::HarborFormat::Default,
+        HarborFormat::CloudEvents => wire::HarborFormat::CloudEvents,
+    }))
+}
+
+fn target_of(view: &View, namespace: &str, name: &str) -> Result<wire::WebhookTarget> {
+    let target = view.webhook(names::namespace(namespace)?, name)?.and_then(|webhook| webhook.target);
+    target.ok_or_else(|| Error::Refused(format!("{namespace} has no such webhook")))
+}
+
+fn delivery(stored: wire::Delivery) -> Delivery {
+    Delivery { at: Time(stored.at_wall), event: stored.event, accepted: stored.accepted, result: stored.result }
+}
+
+fn webhook_event(name: &'static str, namespace: &str, webhook: &str) -> AuditEvent {
+    AuditEvent { namespace: valid::<RepositoryName>(namespace), ..AuditEvent::about("webhook", name).tag(webhook) }
+}

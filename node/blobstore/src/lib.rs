@@ -1,9 +1,10 @@
 //! Storage of blob data: immutable objects under opaque keys that are never reused.
 //!
 //! One request handler writes each key. Only a repair writes it again, with the same bytes, and must read the object back
-//! (`storage::repair::transfer`). This module knows nothing about repositories, digests or metadata.
-//! `fs`, `s3`, `cloud` and `memory` implement [`BlobStore`]; `contract` is the test suite that all must pass.
-//! Read `key` next.
+//! (`integrity::transfer`).
+//! `fs`, `s3`, `cloud` (Azure and Google) and `memory` implement [`BlobStore`], and know nothing about repositories or digests.
+//! `bucket` has what `s3` and `cloud` share, and `contract` is the test suite that all must pass. `checksums` protects each MiB of an
+//! object, and `blobcache` keeps these blocks in memory and on disk. Read `key` next.
 
 #![cfg(target_os = "linux")]
 #![cfg_attr(not(test), warn(unreachable_pub))]
@@ -22,7 +23,6 @@ mod key;
 pub mod memory;
 mod metrics;
 mod open;
-pub mod pieces;
 mod rejections;
 mod resumable;
 pub mod resume;

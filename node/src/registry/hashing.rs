@@ -7,7 +7,7 @@
 use super::{Error, Registry, session::Session};
 use flotilla_blobstore::{
     ResumableHasher,
-    buffers::{Buffer, Pool, Seat},
+    buffers::{Buffer, Reservation, TransferPool},
 };
 use flotilla_proto::oci::{Algorithm, Digest, Hasher};
 use futures_util::{
@@ -120,8 +120,8 @@ impl Registry {
 }
 
 /// The buffers for the batches of all uploads of a node.
-pub(super) fn buffer_pool() -> Pool {
-    Pool::new(OVERLAPPING_MAX, BATCH_BYTES)
+pub(super) fn buffer_pool() -> TransferPool {
+    TransferPool::new(OVERLAPPING_MAX, BATCH_BYTES)
 }
 
 /// Hashes one batch of a body on another thread while the next one is received and written. With many uploads at once the cores
@@ -134,9 +134,9 @@ pub(super) fn buffer_pool() -> Pool {
 pub(super) struct HashPipeline {
     /// Yields the hasher when it has taken the earlier batches.
     earlier: BoxFuture<'static, Box<UploadHasher>>,
-    /// Held from the first piece that gets a seat until the next flush.
+    /// Held from the first piece that gets a reservation until the next flush.
     batch: Option<Batch>,
-    pool: Pool,
+    pool: TransferPool,
     /// True if the hasher needs no bytes.
     is_verified: bool,
 }
@@ -144,12 +144,12 @@ pub(super) struct HashPipeline {
 /// Bytes that wait for the hasher.
 struct Batch {
     buffer: Buffer,
-    seat: Seat,
+    reservation: Reservation,
 }
 
 impl HashPipeline {
-    /// `pool` has a seat for each upload that may overlap.
-    pub(super) fn new(hasher: UploadHasher, pool: &Pool) -> Self {
+    /// `pool` has a reservation for each upload that may overlap.
+    pub(super) fn new(hasher: UploadHasher, pool: &TransferPool) -> Self {
         let is_verified = matches!(hasher, UploadHasher::Verified(_));
         Self { earlier: ready(Box::new(hasher)).boxed(), batch: None, pool: pool.clone(), is_verified }
     }
@@ -160,7 +160,7 @@ impl HashPipeline {
         }
 
         if self.batch.is_none() {
-            self.batch = self.pool.seat().map(|seat| Batch { buffer: seat.buffer(), seat });
+            self.batch = self.pool.reserve().map(|reservation| Batch { buffer: reservation.buffer(), reservation });
         }
         let Some(batch) = &mut self.batch else { return self.hash_in_this_task(piece).await };
 
@@ -171,13 +171,13 @@ impl HashPipeline {
             if batch.buffer.is_full() {
                 // This frees the previous buffer before a new one is taken.
                 let hasher = self.earlier.as_mut().await;
-                let full = std::mem::replace(&mut batch.buffer, batch.seat.buffer());
+                let full = std::mem::replace(&mut batch.buffer, batch.reservation.buffer());
                 self.earlier = hash_on_another_thread(hasher, full);
             }
         }
     }
 
-    /// Hashes the waiting bytes, and leaves the seat to another upload.
+    /// Hashes the waiting bytes, and leaves the reservation to another upload.
     pub(super) async fn flush(&mut self) {
         if let Some(batch) = self.batch.take() {
             self.hash_in_this_task(batch.buffer.filled()).await;
@@ -222,7 +222,7 @@ mod tests {
             for (seats, piece_bytes) in [(0, 100_000), (1, 100_000), (1, 999), (1, 2 * BATCH_BYTES + 1)] {
                 for hasher in [UploadHasher::fast(algorithm), UploadHasher::Resumable(ResumableHasher::new(algorithm))]
                 {
-                    let mut pipeline = HashPipeline::new(hasher, &Pool::new(seats, BATCH_BYTES));
+                    let mut pipeline = HashPipeline::new(hasher, &TransferPool::new(seats, BATCH_BYTES));
                     for piece in content.chunks(piece_bytes) {
                         pipeline.update(piece).await;
                     }
@@ -234,18 +234,18 @@ mod tests {
 
     #[tokio::test]
     async fn an_upload_that_loses_and_regains_its_seat_hashes_its_bytes_in_order() {
-        let pool = Pool::new(1, 4);
+        let pool = TransferPool::new(1, 4);
         let mut pipeline = HashPipeline::new(UploadHasher::fast(Algorithm::Sha256), &pool);
-        pipeline.update(b"with a seat, ").await;
-        assert!(pool.seat().is_none());
+        pipeline.update(b"with a reservation, ").await;
+        assert!(pool.reserve().is_none());
 
         pipeline.flush().await;
-        let other_upload = pool.seat().unwrap();
+        let other_upload = pool.reserve().unwrap();
         pipeline.update(b"without, ").await;
         drop(other_upload);
         pipeline.update(b"and with it").await;
 
-        let expected = sha2::Sha256::digest(b"with a seat, without, and with it").to_vec();
+        let expected = sha2::Sha256::digest(b"with a reservation, without, and with it").to_vec();
         assert_eq!(pipeline.finish().await.finish().raw(), expected);
     }
 }

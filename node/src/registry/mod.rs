@@ -94,8 +94,8 @@ struct Inner {
     commits: Commits,
     /// Has a permit for each object that is checked after a failed pull.
     rechecks: Arc<Semaphore>,
-    /// Has a seat for each upload that hashes on another thread.
-    hash_buffers: buffers::Pool,
+    /// Has a reservation for each upload that hashes on another thread.
+    hash_buffers: buffers::TransferPool,
     merge_queue: merge::MergeQueue,
     rules: retention::Latest,
     threads: Threads,

@@ -8,8 +8,8 @@ use super::{
     source::{Admitted, Source},
 };
 use crate::{
+    buffers,
     checksums::{BLOCK, Check},
-    pieces,
 };
 use bytes::Bytes;
 use flotilla_base::limits::{CONNECTION_BYTES, Charge, Pass};
@@ -155,7 +155,7 @@ impl Fetch {
     async fn deliver(&mut self, room: Room, buffer: &mut Vec<u8>) -> Result<(), Failure> {
         if let Some(block) = self.blocks.front().and_then(Weak::upgrade) {
             match room {
-                Room::Small => self.cache.settle(&block, Ok(Content::Small(pieces::copy_for_sending(buffer)))),
+                Room::Small => self.cache.settle(&block, Ok(Content::Small(buffers::copy_for_sending(buffer)))),
                 Room::Passing(charge) => self.pass_on(&block, charge, buffer),
                 Room::File(file) => self.write_or_pass_on(block, file, buffer).await?,
             }
@@ -168,7 +168,7 @@ impl Fetch {
 
     /// Keeps a block in memory, only until its readers have sent it.
     fn pass_on(&self, block: &Arc<Block>, charge: Charge, bytes: &[u8]) {
-        self.cache.settle(block, Ok(Content::Passing(charge.attach(pieces::copy_for_sending(bytes)))));
+        self.cache.settle(block, Ok(Content::Passing(charge.attach(buffers::copy_for_sending(bytes)))));
     }
 
     /// Leaves the block out of the cache if the disk lags. Only without memory for that does it wait for the disk.

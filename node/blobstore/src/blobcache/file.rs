@@ -4,7 +4,7 @@
 //! Files are never synced. One that a crash has torn fails its checksums.
 
 use super::folder::{CacheFile, Name};
-use crate::pieces::{Piece, Pieces};
+use crate::buffers::{Buffer, Pool};
 use bytes::Bytes;
 use flotilla_base::limits::SMALL_PIECE;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
@@ -41,7 +41,7 @@ pub(super) struct OpenFile {
 }
 
 impl OpenFile {
-    pub(super) async fn open(copy: &CacheFile, pieces: &Pieces) -> io::Result<Self> {
+    pub(super) async fn open(copy: &CacheFile, pieces: &Pool) -> io::Result<Self> {
         let path = copy.path();
         let file = match openat2(CWD, &path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::CACHED) {
             Ok(file) => file.into(),
@@ -54,10 +54,10 @@ impl OpenFile {
     }
 
     /// Verified bytes from `start` on: one piece at most, and none from `end` on.
-    pub(super) async fn read(&self, pieces: &Pieces, start: u64, end: u64) -> io::Result<Bytes> {
+    pub(super) async fn read(&self, pieces: &Pool, start: u64, end: u64) -> io::Result<Bytes> {
         let step = SMALL_PIECE as u64;
         let from = start / step * step;
-        let to = end.next_multiple_of(step).min(self.name.length).min(from + Pieces::size() as u64);
+        let to = end.next_multiple_of(step).min(self.name.length).min(from + crate::buffers::piece_size() as u64);
 
         let bytes = self.read_exact(pieces, from, to - from).await?.into_bytes();
         if !self.sums[(from / step) as usize * SUM..].starts_with(&sums(self.name, &bytes)) {
@@ -66,8 +66,8 @@ impl OpenFile {
         Ok(bytes.slice((start - from) as usize..(end.min(to) - from) as usize))
     }
 
-    async fn read_exact(&self, pieces: &Pieces, start: u64, length: u64) -> io::Result<Piece> {
-        let is_whole = |piece: &Piece| piece.as_ref().len() as u64 == length;
+    async fn read_exact(&self, pieces: &Pool, start: u64, length: u64) -> io::Result<Buffer> {
+        let is_whole = |piece: &Buffer| piece.as_ref().len() as u64 == length;
         let mut piece = pieces.piece(length);
         if piece.read_cached(&self.file, start).is_err() || !is_whole(&piece) {
             let file = self.file.clone();

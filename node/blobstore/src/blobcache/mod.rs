@@ -28,8 +28,8 @@ pub use removals::RemovedObjects;
 pub use source::{Admitted, RemoteBlocks};
 
 use crate::{
+    buffers::{PIECE, Pool},
     checksums::BLOCK,
-    pieces::{PIECE, Pieces},
 };
 use block::{Block, Content, Failure, Id, Index};
 use flotilla_base::{config, lifecycle::Lifecycle};
@@ -89,7 +89,7 @@ pub struct BlobCache {
     disk: Tier,
     folder: Arc<Folder>,
     feed: FeedPosition,
-    pieces: Pieces,
+    pieces: Pool,
     /// A permit for each fetch that no client is charged for.
     fetches: Arc<Semaphore>,
     writes: WriteQueue,
@@ -135,7 +135,7 @@ impl BlobCache {
             disk: Mutex::new(disk),
             feed: FeedPosition::new(folder.saved_cursor()),
             folder,
-            pieces: Pieces::default(),
+            pieces: Pool::of_pieces(),
             fetches: Arc::new(Semaphore::new(fetch::TURNS)),
             writes: WriteQueue::new(),
             pushed_blocks: Arc::new(Semaphore::new(push::BLOCKS_MAX)),

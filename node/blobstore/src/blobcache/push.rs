@@ -9,9 +9,8 @@ use super::{
     folder::Need,
 };
 use crate::{
-    Key,
+    Key, buffers,
     checksums::{self, BLOCK},
-    pieces,
 };
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
@@ -80,7 +79,7 @@ impl Copier {
 
         let is_small = self.length <= SMALL_MAX;
         if is_small && self.cache.fits_in_memory(length) {
-            let content = Content::Small(pieces::copy_for_sending(&buffer));
+            let content = Content::Small(buffers::copy_for_sending(&buffer));
             self.cache.settle(&self.list_block(id, length), Ok(content));
             release(buffer);
         } else if !is_small && let Some(file) = self.cache.folder.reserve(id, length, Need::Later) {

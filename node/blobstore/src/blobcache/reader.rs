@@ -10,7 +10,7 @@ use super::{
     remote_ids,
     source::{RemoteBlocks, Source},
 };
-use crate::{BlobStore, checksums::BLOCK, pieces::Pieces};
+use crate::{BlobStore, buffers::Pool, checksums::BLOCK};
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
 use std::{
@@ -266,11 +266,11 @@ impl BlobCache {
 }
 
 impl Wanted {
-    async fn read(&mut self, pieces: &Pieces) -> io::Result<Bytes> {
+    async fn read(&mut self, pieces: &Pool) -> io::Result<Bytes> {
         let Range { start, end } = self.rest;
         match self.block.content().filter(|_| end <= self.block.length) {
             Some(Ok(Content::Small(bytes) | Content::Passing(bytes))) => {
-                Ok(bytes.slice(start as usize..end.min(start + Pieces::size() as u64) as usize))
+                Ok(bytes.slice(start as usize..end.min(start + crate::buffers::piece_size() as u64) as usize))
             }
             Some(Ok(Content::File(copy))) => {
                 // With a slice in place of a copy, a slow client would keep the whole block in memory after its write.

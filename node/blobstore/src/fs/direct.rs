@@ -4,7 +4,7 @@
 //! Direct I/O needs aligned buffers. Their number is limited and they are reused; an object that gets none is written through
 //! the cache.
 
-use crate::buffers::{ALIGNMENT, Buffer, Pool};
+use crate::buffers::{ALIGNMENT, Buffer, TransferPool};
 use rustix::fs::OFlags;
 use std::{
     fs::{File, OpenOptions},
@@ -21,8 +21,8 @@ const BLOCK: usize = ALIGNMENT;
 const OBJECTS_MAX: usize = 16;
 
 /// Buffer pool of one store.
-pub(super) fn pool() -> Pool {
-    Pool::new(OBJECTS_MAX, BUFFER)
+pub(super) fn pool() -> TransferPool {
+    TransferPool::new(OBJECTS_MAX, BUFFER)
 }
 
 /// Writes the filled part at offset `at`, and returns its length. The offset is aligned if all previous buffers were full.
@@ -73,10 +73,10 @@ mod tests {
             let bytes: Vec<u8> = (0..length).map(|at| u8::try_from(at % 251).expect("small")).collect();
             let path = folder.path().join(length.to_string());
             let file = create(&path).expect("created");
-            let seat = pool.seat().expect("free");
+            let reservation = pool.reserve().expect("free");
             let (mut rest, mut at) = (&bytes[..], 0);
             while !rest.is_empty() {
-                let mut buffer = seat.buffer();
+                let mut buffer = reservation.buffer();
                 let filled = buffer.fill(rest);
                 rest = &rest[filled..];
                 at += write(&buffer, &file, at).expect("written");

@@ -46,8 +46,8 @@ struct Shared {
     folders: durable::Folders,
     lifecycle: Lifecycle,
     metrics: Metrics,
-    direct: super::buffers::Pool,
-    pieces: super::pieces::Pieces,
+    direct: super::buffers::TransferPool,
+    pieces: super::buffers::Pool,
     /// Received bytes of all writers that are not written to a file yet.
     held: AtomicUsize,
     /// True if this process has seen the marker. If it is missing later, the directory is not mounted.
@@ -85,7 +85,7 @@ impl Filesystem {
             lifecycle,
             metrics,
             direct: direct::pool(),
-            pieces: super::pieces::Pieces::default(),
+            pieces: super::buffers::Pool::of_pieces(),
             held: AtomicUsize::new(0),
             marked: AtomicBool::new(false),
             has_reported_open_backup: AtomicBool::new(false),

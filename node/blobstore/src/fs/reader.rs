@@ -1,7 +1,7 @@
 use super::{Shared, blocking, failed};
 use crate::{
     ByteStream, Error, Key,
-    pieces::{PIECE, fill},
+    buffers::{PIECE, read_at},
 };
 use bytes::Bytes;
 use flotilla_base::limits::SMALL_PIECE;
@@ -93,7 +93,7 @@ impl FileReader {
 
 /// Fills `out` with the bytes at `start`; fewer only at the end of the file.
 fn small(file: &File, start: u64, mut out: Vec<u8>) -> io::Result<Bytes> {
-    let filled = fill(&mut out, file, start)?;
+    let filled = read_at(&mut out, file, start)?;
     out.truncate(filled);
     Ok(out.into())
 }

@@ -5,7 +5,7 @@ use super::{blocking, failed, headroom};
 use crate::{
     Error,
     budget::unlinked,
-    pieces::{Piece, Pieces},
+    buffers::{Buffer, Pool},
 };
 use bytes::Bytes;
 use std::{
@@ -30,7 +30,7 @@ const SPACE_MAX: u64 = 4 << 30;
 pub struct Spools {
     folder: Arc<Path>,
     space: Arc<Semaphore>,
-    pieces: Pieces,
+    pieces: Pool,
 }
 
 /// File of one arriving blob, for its readers.
@@ -42,7 +42,7 @@ pub struct Spool {
     held: watch::Sender<Held>,
     /// The bytes from this offset on must not be replaced yet.
     kept: watch::Sender<u64>,
-    pieces: Pieces,
+    pieces: Pool,
     _space: OwnedSemaphorePermit,
 }
 
@@ -70,7 +70,7 @@ impl Spools {
     pub fn new(folder: PathBuf) -> Self {
         let free = rustix::fs::statvfs(&folder).map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
         let pages = usize::try_from(SPACE_MAX.min(free / 4) / PAGE).unwrap_or(0).max(FILE_MIN as usize);
-        Self { folder: folder.into(), space: Arc::new(Semaphore::new(pages)), pieces: Pieces::default() }
+        Self { folder: folder.into(), space: Arc::new(Semaphore::new(pages)), pieces: Pool::of_pieces() }
     }
 
     /// Creates a file for a blob of `size` bytes. It is smaller than the blob if there is not enough space.
@@ -163,7 +163,7 @@ impl Spool {
             Err(_) => {
                 let (file, folder) = (self.file.clone(), self.folder.clone());
                 let read = move || piece.read(&file, place).map_err(|error| failed(&folder, error));
-                blocking(read).await.map(Piece::into_bytes)?
+                blocking(read).await.map(Buffer::into_bytes)?
             }
         };
         // The writer announces what it replaces before it does so.

@@ -1,7 +1,7 @@
 use super::{Shared, direct, durable, failed};
 use crate::{
     Error, Key, ObjectWriter, Operation,
-    buffers::{Buffer, Seat},
+    buffers::{Buffer, Reservation},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -32,7 +32,7 @@ const SLICES_MAX: usize = 512;
 /// Streams one object into a temporary file. The first write also creates the file, so a small object needs only one task on
 /// the blocking pool.
 ///
-/// A large object is copied into aligned buffers and written with direct I/O if a seat is free (see `direct`).
+/// A large object is copied into aligned buffers and written with direct I/O if a reservation is free (see `direct`).
 pub(super) struct Writer {
     shared: Arc<Shared>,
     direct: Option<Direct>,
@@ -45,7 +45,7 @@ pub(super) struct Writer {
 
 /// State of a large object that is written with direct I/O.
 struct Direct {
-    seat: Seat,
+    reservation: Reservation,
     filling: Buffer,
 }
 
@@ -123,13 +123,13 @@ impl Writer {
         Ok(())
     }
 
-    /// Switches to direct I/O if the object has no file yet and a seat is free. Returns true if it did.
+    /// Switches to direct I/O if the object has no file yet and a reservation is free. Returns true if it did.
     async fn go_direct(&mut self) -> Result<bool, Error> {
         if !matches!(self.target, State::Idle(Target { file: None, .. })) {
             return Ok(false);
         }
-        let Some(seat) = self.shared.direct.seat() else { return Ok(false) };
-        self.direct = Some(Direct { filling: seat.buffer(), seat });
+        let Some(reservation) = self.shared.direct.reserve() else { return Ok(false) };
+        self.direct = Some(Direct { filling: reservation.buffer(), reservation });
         let mut batch = self.take_pending();
         for bytes in std::mem::take(&mut batch.slices) {
             self.fill(&bytes).await?;
@@ -143,7 +143,7 @@ impl Writer {
             let count = direct.filling.fill(bytes);
             bytes = &bytes[count..];
             if direct.filling.is_full() {
-                let full = std::mem::replace(&mut direct.filling, direct.seat.buffer());
+                let full = std::mem::replace(&mut direct.filling, direct.reservation.buffer());
                 self.settle().await?;
                 // Direct writes leave almost nothing to sync, unless the file system used the page cache anyway.
                 self.sync_beside().await?;

@@ -1,7 +1,7 @@
 //! Joins the frames of HTTP/2 into large writes. hyper flushes after each frame of 16 KiB, which costs a system call and two TLS
 //! records. Here its flushes do nothing, and the bytes leave when a batch is full or the connection has nothing more to do.
 
-use flotilla_blobstore::pieces::SKEW;
+use flotilla_blobstore::buffers::SKEW;
 use parking_lot::Mutex;
 use std::{
     io::{self, IoSlice},

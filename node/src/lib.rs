@@ -16,8 +16,9 @@ mod fencing;
 mod gc;
 mod health;
 mod http;
+mod integrity;
 #[cfg(test)]
-mod imports;
+mod module_order;
 #[cfg(test)]
 #[path = "../../tests/src/ports.rs"]
 mod ports;

@@ -204,7 +204,7 @@ pub struct SnapshotResponse {
     #[prost(message, optional, tag = "1")]
     pub vote: ::core::option::Option<Vote>,
 }
-/// Running hash over all applied changes (`node/raft/src/history.rs`), and its values after the latest ticks.
+/// Running hash over all applied changes (`node/raft/src/storage/history.rs`), and its values after the latest ticks.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct History {
     #[prost(bytes = "bytes", tag = "1")]

@@ -34,7 +34,7 @@ impl Claimed {
 ///
 /// # Panics
 /// If no port is left.
-pub(crate) fn free() -> u16 {
+pub fn free() -> u16 {
     let mut claimed = CLAIMED.lock();
     loop {
         let Some(port) = claimed.left.next() else {
@@ -48,6 +48,6 @@ pub(crate) fn free() -> u16 {
 }
 
 /// `127.0.0.1:` with a free port.
-pub(crate) fn address() -> String {
+pub fn address() -> String {
     format!("127.0.0.1:{}", free())
 }

@@ -1,7 +1,7 @@
-//! Replicates the metadata with Raft: openraft, its stores and its transport, behind `metadata::MetadataStore`.
+//! Replicates the metadata with Raft: openraft, its stores and its transport, behind `flotilla_metadata::MetadataStore`.
 //!
-//! The rest of the node uses [`RaftStore`]. Only this module uses openraft. Each part imports only those that are
-//! declared before it here; `imports.rs` checks that. Read `replica` next: writes go through `propose`, reads through
+//! The server uses [`RaftStore`]. Only this crate uses openraft. Each module imports only those that are
+//! declared before it here (`node/README.md`). Read `replica` next: writes go through `propose`, reads through
 //! `barrier`.
 //!
 //! # How nodes find damage
@@ -9,7 +9,7 @@
 //! - Checksums cover each record of the log, each value of the state, `identity.json`, and each MiB of an object
 //!   (`checksums`). A node cuts only an incomplete end from its log (`storage::log::tail`).
 //! - Running nodes compare hashes of their histories (`storage::history`, `replica::compare`).
-//! - A starting node compares its disk with the other nodes and the archive (`start::admission`).
+//! - A starting node compares its disk with the other nodes and the archive (`start::disk_check`).
 //! - Nodes reject entries that their version could not apply (`replica::validate`).
 //!
 //! A damaged node moves its data aside only once the others have named a leader for longer than they remember a lost
@@ -55,6 +55,7 @@ mod store;
 
 #[cfg(any(test, feature = "test-util"))]
 #[path = "../../../tests/src/ports.rs"]
+#[cfg_attr(not(test), expect(unreachable_pub, reason = "the integration tests export this file"))]
 mod ports;
 #[cfg(any(test, feature = "test-util"))]
 pub mod testing;

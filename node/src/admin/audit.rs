@@ -7,7 +7,9 @@ use flotilla_proto::oci::{Algorithm, Digest, RepositoryName, Tag};
 use serde::Serialize;
 use std::{net::IpAddr, str::FromStr};
 
-/// A change and its target (`docs/audit.md`). A name that does not parse is left out, and free text goes through [`text`].
+/// A change and its target. `docs/audit.md` says which event has which fields.
+///
+/// A name that does not parse is left out, and free text goes through [`text`].
 #[derive(Default, Serialize)]
 pub(crate) struct AuditEvent {
     #[serde(skip)]
@@ -67,9 +69,9 @@ impl AuditEvent {
         Self { name, ..Self::default() }
     }
 
-    /// An event about an object of this kind, like `tag` or `robot`.
-    pub(super) fn about(object: &'static str, name: &'static str) -> Self {
-        Self { object: Some(object), ..Self::new(name) }
+    /// The event of a `verb` like `delete`, about a kind of `object` like `tag`.
+    pub(super) fn about(object: &'static str, verb: &'static str) -> Self {
+        Self { object: Some(object), ..Self::new(verb) }
     }
 
     pub(super) fn deletion(self) -> Self {

@@ -1,4 +1,6 @@
 //! The way from a request to its handler: the check of the permissions, the limit of concurrent requests, and the audit log.
+//!
+//! A [`User`] arrives authenticated. `http::web::operations` has also waited for the newest policy by then.
 
 use super::{
     Admin, audit,
@@ -25,7 +27,7 @@ impl Admin {
     pub(crate) async fn answer(self: Arc<Self>, operator: Operator, json: Bytes) -> (u16, Bytes) {
         let request: AdminRequest = match serde_json::from_slice(&json) {
             Ok(request) => request,
-            Err(error) => return unknown(&json, &error),
+            Err(error) => return unparsed(&json, &error),
         };
         match execute(Context::of_operator(self, operator), request.into()).await {
             Ok(json) => (StatusCode::OK.as_u16(), json),
@@ -38,7 +40,7 @@ impl Admin {
         let context = self.admit(user, &invocation.operation, &invocation.permissions).await?;
         let is_restricted = context.is_restricted;
         execute(context, invocation).await.map_err(|error| match error {
-            Error::NoRepository { name, .. } if is_restricted => Error::NotFound(name),
+            Error::NoRepository { name, .. } if is_restricted => Error::NoRepositoryForUser(name),
             error => error,
         })
     }
@@ -77,6 +79,7 @@ async fn execute<T: Send + 'static>(context: Context, invocation: Invocation<T>)
         let result = admin.lifecycle.draining().run_until_cancelled(fail_if_missing(work(context))).await;
         let result = result.unwrap_or(Err(metadata::Error::Stopping.into()));
 
+        // The log records a change that is in effect as a success, although its sender learns that the backup lacks it.
         let status = result.as_ref().err().filter(|error| !error.is_in_effect()).map_or(StatusCode::OK, status_of);
         if let Some(log) = &admin.audit
             && let Some(line) = event.and_then(|event| audit::line(&sender, &event, status.as_u16()))
@@ -115,13 +118,14 @@ fn take_permit(context: &Context) -> Option<Permit> {
 fn status_of(error: &Error) -> StatusCode {
     match error {
         Error::Panicked(_) => StatusCode::INTERNAL_SERVER_ERROR,
+        Error::Forbidden(_) => StatusCode::FORBIDDEN,
         error if error.is_refusal() => StatusCode::CONFLICT,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     }
 }
 
 /// Answer to a request that is invalid, or that this version does not know.
-fn unknown(json: &[u8], error: &serde_json::Error) -> (u16, Bytes) {
+fn unparsed(json: &[u8], error: &serde_json::Error) -> (u16, Bytes) {
     let name =
         serde_json::from_slice::<serde_json::Value>(json).ok().and_then(|json| Some(json["ask"].as_str()?.to_owned()));
     match name.filter(|name| !AdminRequest::NAMES.contains(&name.as_str())) {

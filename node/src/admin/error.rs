@@ -27,11 +27,11 @@ pub(crate) enum Error {
     /// The request is invalid, or impossible in the present state.
     #[error("{0}")]
     Refused(String),
-    /// The advice may name other repositories, so restricted users get [`Error::NotFound`] instead.
+    /// The advice may name other repositories, so restricted users get [`Error::NoRepositoryForUser`] instead.
     #[error("there is no repository {name}{}", advice.iter().flat_map(|advice| ["; ", advice]).collect::<String>())]
     NoRepository { name: RepositoryName, advice: Option<String> },
     #[error("there is no repository {0}")]
-    NotFound(RepositoryName),
+    NoRepositoryForUser(RepositoryName),
     /// A change of access is refused.
     #[error(transparent)]
     Access(auth::Error),
@@ -62,7 +62,7 @@ impl Error {
         Self::Incomplete { advice: advice.into(), cause: Box::new(self) }
     }
 
-    /// True if repeating the request would not help.
+    /// True for the errors that operations answer with 409: the request is invalid, or impossible in the present state.
     pub(crate) fn is_refusal(&self) -> bool {
         use registry::Error::{
             Cached, Conflict, DeletesDisabled, Forbidden, Invalid, ManifestUnknown, PreconditionFailed, ReadOnly,
@@ -84,7 +84,7 @@ impl Error {
             Self::Forbidden(_)
             | Self::Malformed(_)
             | Self::Busy
-            | Self::NotFound(_)
+            | Self::NoRepositoryForUser(_)
             | Self::Metadata(_)
             | Self::Panicked(_)
             | Self::Failed(_) => false,

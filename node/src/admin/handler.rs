@@ -30,7 +30,7 @@ pub(crate) trait Handler<Output = <Self as Request>::Answer>: Request + Send + S
 pub(crate) enum Effect<R> {
     /// Auditors may call it, unless it needs an admin or an operator. It leaves no line in the audit log.
     Reads,
-    /// Each call leaves this event in the audit log, also if it fails.
+    /// A run of the handler leaves this event in the audit log, also if it fails, unless the event is that of a dry run.
     Changes(fn(&R) -> AuditEvent),
 }
 
@@ -38,6 +38,7 @@ pub(crate) enum Effect<R> {
 #[derive(Clone, Debug)]
 pub(crate) struct Operation {
     pub(crate) name: &'static str,
+    /// True if the public port has it.
     pub(crate) is_public: bool,
     pub(crate) returns_secret: bool,
     pub(crate) needs_leader: bool,

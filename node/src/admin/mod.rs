@@ -3,7 +3,7 @@
 //! ```text
 //! socket, cluster port ───────▶ Admin::answer ───────────┐
 //! /api/v1/operations, web UI ─▶ Admin::call ─────────────┼─▶ Handler::run
-//! REST routes ────────────────▶ Admin::call_from_route ──┘
+//! REST routes and their forms ▶ Admin::call_from_route ──┘
 //! ```
 //!
 //! An **operator** comes through the socket in the data directory or, with mutual TLS, through the cluster port, and may do
@@ -34,7 +34,7 @@ pub(crate) use handlers::{purge, status, storage};
 pub(crate) use permissions::User;
 
 use crate::{
-    auth::Access, browse::Browser, fencing::Fencing, gc::verify::Verifier, proxy::Proxy, registry::Registry,
+    auth::Access, browse::Browser, fencing::Fencing, integrity::verify::Verifier, proxy::Proxy, registry::Registry,
     second_store::SecondaryStore, stateless::FleetReports, webhooks,
 };
 use flotilla_base::{audit::Audit, lifecycle::Lifecycle, limits::Pool};
@@ -44,7 +44,7 @@ use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
 use tokio::{runtime::Handle, sync::Semaphore};
 
-/// Maximum number of concurrent requests of restricted users, and of all other callers.
+/// Maximum number of concurrent requests. Restricted users and all other callers each have this many.
 const REQUESTS_MAX: usize = 64;
 
 /// The admin API of a node.
@@ -61,7 +61,7 @@ pub(crate) struct Admin {
     unrestricted_requests: Arc<Semaphore>,
     /// Shared fairly among the users.
     restricted_requests: Arc<Pool>,
-    /// Each browser has its own threads and limits, so that users cannot keep operators waiting.
+    /// They read the lists and descriptions of images. Each has its own threads and limits, so that users cannot keep operators waiting.
     unrestricted_browser: Browser,
     restricted_browser: Browser,
     /// Hash of the last list of an adoption that this node has shown to an operator.
@@ -80,7 +80,7 @@ pub(crate) struct Services {
     pub(crate) secondary: Arc<SecondaryStore>,
     pub(crate) storage: Arc<storage::StorageSurvey>,
     /// Sends the tests of webhooks.
-    pub(crate) webhook_sender: Arc<webhooks::namespace::Sender>,
+    pub(crate) webhook_notifier: Arc<webhooks::namespace::Notifier>,
     pub(crate) layer_release: purge::LayerRelease,
     pub(crate) fleet: Arc<FleetReports>,
 }

@@ -1,11 +1,11 @@
 //! Tests of operators' requests on in-memory stores.
 
 use super::{Error, status::StateMetrics, testing::TestOperator};
-use crate::gc::{LogPreview, verify::Verifier};
 use crate::{
     auth::{Caller, Grant, Policy, Push},
     registry::{Chunk, Registry, Settings},
 };
+use crate::{gc::LogPreview, integrity::verify::Verifier};
 use bytes::Bytes;
 use flotilla_base::lifecycle::Lifecycle;
 use flotilla_blobstore::{BlobStore, Key, memory::Memory};

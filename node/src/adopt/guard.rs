@@ -8,9 +8,9 @@
 //! A store needs the guard if blobs are served under their old keys. An adopted directory needs none: the collector removes only
 //! the old name of a hard link. The guard is never removed, because a restore can bring old keys back into use.
 
-use crate::storage::{
-    marker::{Marker, ensure_ours},
-    repair::transfer::abort_unfinished,
+use crate::{
+    integrity::transfer::abort_unfinished,
+    storage::marker::{Marker, ensure_ours},
 };
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;

@@ -6,7 +6,7 @@ use super::{old_tree::OldTree, *};
 use crate::{
     admin::testing::TestOperator,
     auth::{Access, Grant},
-    gc::verify::find_lost_blobs,
+    integrity::verify::find_lost_blobs,
     registry::{Registry, Settings},
     storage::marker::Marker,
 };

@@ -2,7 +2,7 @@
 //! written.
 
 use super::{read::Point, restore::Source};
-use crate::gc::verify::find_lost_blobs;
+use crate::integrity::verify::find_lost_blobs;
 use anyhow::Context;
 use async_trait::async_trait;
 use flotilla_blobstore::BlobStore;

@@ -1,7 +1,7 @@
 //! Reads archives. Nothing is taken from a damaged object.
 
 use super::format::{self, LogName, Object, Place, SnapshotName, Unusable};
-use crate::storage::integrity::diagnose;
+use crate::storage::diagnosis::diagnose;
 use bytes::{Bytes, BytesMut};
 use flotilla_blobstore::{self as blobstore, BlobStore, Key, Listed};
 use flotilla_client::progress::{Done, Progress};

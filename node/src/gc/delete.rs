@@ -23,7 +23,7 @@ const RETRY_MAX: Duration = Duration::from_secs(600);
 /// Maximum number of remembered keys, for failed ones and for those of other nodes.
 const REMEMBERED_MAX: usize = 10_000;
 
-pub(super) struct Delete {
+pub(crate) struct Delete {
     setup: Setup,
     pace: Pace,
     /// Last key of the previous pass. The next one continues after it, so that keys that cannot be deleted do not block the

@@ -6,7 +6,7 @@ macro_rules! counters {
         /// Metrics of garbage collection on this node, `flotilla_gc_*`. Clones share the counters.
         #[derive(Clone, Debug, Default)]
         pub(crate) struct Metrics {
-            $(pub(super) $field: Counter,)*
+            $(pub(crate) $field: Counter,)*
         }
 
         impl Metrics {

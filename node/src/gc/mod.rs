@@ -18,22 +18,16 @@
 
 mod delete;
 mod foreign_layers;
-mod heal;
 mod metrics;
 mod old_tree;
 mod preview;
 mod queues;
-mod reading;
-mod recount;
-mod rehash;
-mod scrub;
 pub(crate) mod settings;
 mod share;
 mod status;
-mod sweep;
+pub(crate) mod sweep;
 #[cfg(test)]
-mod tests;
-pub(crate) mod verify;
+pub(crate) mod tests;
 
 pub(crate) use delete::delete_now;
 pub(crate) use foreign_layers::collect_links;
@@ -44,8 +38,8 @@ pub(crate) use status::{mode_name, status};
 #[cfg(test)]
 pub(crate) use tests::settle;
 
-use crate::storage::{marker::ensure_ours, repair::Healer};
-use flotilla_base::{config, workers::Supervisor};
+use crate::storage::marker::ensure_ours;
+use flotilla_base::workers::Supervisor;
 use flotilla_blobstore::BlobStore;
 use flotilla_metadata::{MetadataStore, View};
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
@@ -53,13 +47,11 @@ use queues::Shorten;
 use std::{sync::Arc, time::Duration};
 
 /// Maximum number of items in one change, and of keys in one request to the store.
-const STEP: usize = WORK_MAX;
+pub(crate) const STEP: usize = WORK_MAX;
 /// [`STEP`] in the type that commands use.
-const STEP_LIMIT: u32 = 1_000;
+pub(crate) const STEP_LIMIT: u32 = 1_000;
 /// Time between two passes of most workers.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Pause of the rehash worker after it has read all blobs.
-const REHASH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Stores, settings and metrics that the workers share.
 #[derive(Clone)]
@@ -70,12 +62,6 @@ pub(crate) struct Setup {
     pub blobs: Arc<dyn BlobStore>,
     /// `gc.rate`: blobs per second.
     pub rate: usize,
-    /// `gc.rehash`: pace at which stored blobs are read again and verified.
-    pub rehash: config::Rehash,
-    /// `gc.recount`: time between two recounts of the state; `None`: never.
-    pub recount: Option<Duration>,
-    /// `gc.scrub`: objects per minute that are compared with the store.
-    pub scrub: usize,
     /// Function that returns this node's current share of the deletes.
     pub share: ShareOf,
     /// Metrics of the workers.
@@ -92,22 +78,10 @@ pub(crate) fn run(supervisor: &Supervisor, setup: &Setup) {
     supervisor.run(Shorten::<foreign_layers::Scan>::new(setup.clone()), INTERVAL);
     supervisor.run(delete::Delete::new(setup.clone()), INTERVAL);
     supervisor.run(sweep::Sweep::new(setup.clone()), INTERVAL);
-    supervisor.run(scrub::Scrub::new(setup.clone()), scrub::interval(setup.scrub));
     supervisor.run(old_tree::OldTree::new(setup.clone()), INTERVAL);
-    supervisor.run(heal::Heal::new(setup.clone()), INTERVAL);
-    if setup.rehash != config::Rehash::Off {
-        supervisor.run(rehash::Rehash::new(setup.clone()), REHASH_INTERVAL);
-    }
-    if let Some(every) = setup.recount {
-        supervisor.run(recount::Recount::new(setup.clone(), every), recount::Recount::interval(every));
-    }
 }
 
 impl Setup {
-    fn healer(&self) -> Healer {
-        Healer::new(self.metadata.clone(), self.blobs.clone())
-    }
-
     async fn ensure_deletable(&self) -> anyhow::Result<()> {
         ensure_deletable(&*self.metadata, &*self.blobs).await
     }
@@ -124,7 +98,7 @@ async fn ensure_deletable(metadata: &dyn MetadataStore, store: &dyn BlobStore) -
 }
 
 /// Value of `result`. If it is an error, `first` keeps it, unless there was an earlier one.
-fn ok_or_keep<T>(result: anyhow::Result<T>, first: &mut Option<anyhow::Error>) -> Option<T> {
+pub(crate) fn ok_or_keep<T>(result: anyhow::Result<T>, first: &mut Option<anyhow::Error>) -> Option<T> {
     result.map_err(|error| _ = first.get_or_insert(error)).ok()
 }
 

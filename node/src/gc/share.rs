@@ -1,3 +1,5 @@
+//! Divides the deletes from the store among the members.
+
 use std::sync::Arc;
 
 /// This node's share of the keys to delete.

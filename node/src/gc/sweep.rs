@@ -22,7 +22,7 @@ const HOURS: usize = 24;
 /// Maximum number of times that one pass lists a bucket in which it keeps finding something.
 const ROUNDS: usize = 4;
 
-pub(super) struct Sweep {
+pub(crate) struct Sweep {
     setup: Setup,
     pace: Pace,
     /// Last bucket that was swept. The next pass continues after it, so that buckets with errors do not block the others.
@@ -45,7 +45,7 @@ pub(super) fn select(view: &View, listed: &[Listed]) -> anyhow::Result<Vec<Key>>
 }
 
 /// Deletes objects that are not recorded and never will be. Returns the number of deleted objects and the first error.
-pub(super) async fn delete_strays(setup: &Setup, strays: Vec<Key>) -> (usize, Option<anyhow::Error>) {
+pub(crate) async fn delete_strays(setup: &Setup, strays: Vec<Key>) -> (usize, Option<anyhow::Error>) {
     let (mut count, mut failure) = (0, None);
     if strays.is_empty() {
         return (count, failure);
@@ -67,7 +67,7 @@ pub(super) async fn delete_strays(setup: &Setup, strays: Vec<Key>) -> (usize, Op
 }
 
 /// Aborts abandoned uploads to the store. Returns their number and the first error.
-pub(super) async fn abort_uploads(setup: &Setup, uploads: Vec<Upload>) -> (usize, Option<anyhow::Error>) {
+pub(crate) async fn abort_uploads(setup: &Setup, uploads: Vec<Upload>) -> (usize, Option<anyhow::Error>) {
     let (mut aborted, mut failure) = (0, None);
     for upload in uploads {
         let done = abort(setup, &upload).await.with_context(|| format!("cannot abort the upload of {}", upload.key));

@@ -2,7 +2,7 @@
 
 use super::{Error, Inner, blobs::key};
 use crate::storage::{
-    integrity::{Damage, diagnose},
+    diagnosis::{Damage, diagnose},
     marker,
 };
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Remembers which layers the pushes in progress rely on, so that a purge leaves them (`admin::purge`).
+//! Remembers which layers the pushes in progress rely on, so that a purge leaves them (`admin::handlers::purge`).
 //!
 //! A client that finds, mounts or uploads a layer *claims* it, until its manifest arrives. The metadata does not record that for a
 //! layer that is referenced already, and a log entry for each `HEAD` would slow pushes down. So each node keeps its claims in memory.

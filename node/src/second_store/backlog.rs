@@ -1,6 +1,6 @@
 //! The objects that the copier has found in the log and not copied yet, and the order in which it copies them. No I/O.
 
-use crate::storage::repair::{Losses, transfer::COPIES};
+use crate::integrity::{Losses, transfer::COPIES};
 use bytes::Bytes;
 use flotilla_proto::wire::metadata::Segment;
 use std::collections::{BTreeMap, BTreeSet};

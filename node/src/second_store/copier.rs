@@ -17,7 +17,7 @@ use crate::{
         log::{LogReader, index},
         read,
     },
-    storage::repair::{
+    integrity::{
         Losses, run_all,
         transfer::{self, COPIES, Copied},
     },

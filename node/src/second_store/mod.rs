@@ -1,7 +1,7 @@
 //! Keeps a copy of everything in the secondary store, and makes it the primary on request (`docs/second-store.md`).
 //!
 //! The leader `claim`s the store, and runs a `session` on it: the `copier` brings the objects of new log entries, and
-//! an archiver follows it. `upkeep` compares all objects, and `expiry` deletes late. `repair` and `losses` work in the
+//! an archiver follows it. `upkeep` compares all objects, and `expiry` deletes late. `repair` and `lost_writes` work in the
 //! other direction, and `conflict` handles a store with another history. `commands` and `verify` have the
 //! requests of operators, `purge` and `scheduled_purges` delete purged layers, and `status` and `drills` what they see. Read `session` next.
 //!
@@ -27,7 +27,7 @@ mod conflict;
 mod copier;
 mod drills;
 mod expiry;
-mod losses;
+mod lost_writes;
 mod metrics;
 mod purge;
 mod repair;
@@ -40,7 +40,7 @@ mod upkeep;
 mod verify;
 
 pub(crate) use claim::ensure_unused;
-pub(crate) use losses::FindLosses;
+pub(crate) use lost_writes::FindLostWrites;
 pub(crate) use purge::is_live_in_first_store;
 pub(crate) use repair::RepairObjects;
 pub(crate) use scheduled_purges::ScheduledPurges;
@@ -49,10 +49,10 @@ use crate::{
     backup::{Archiver, format::Place, history::OtherHistory},
     degraded::Outage,
     fencing::kind_of,
+    integrity::Healer,
     storage::{
         marker::{Kind, ensure_ours},
         monitor::{Monitors, place_of},
-        repair::Healer,
         roles::Stores,
         task::{Task, retry},
     },

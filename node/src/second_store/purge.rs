@@ -5,9 +5,9 @@ use super::SecondaryStore;
 use crate::{
     backup::read::Archive,
     gc::collects,
+    integrity::{run_all, transfer::COPIES},
     storage::{
         marker::{Marker, ensure_ours},
-        repair::{run_all, transfer::COPIES},
         roles::Pair,
     },
 };

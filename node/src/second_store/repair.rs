@@ -5,23 +5,25 @@
 //! only needs the second.
 
 use super::SecondaryStore;
-use crate::storage::{
-    marker::{Marker, Role, Unchecked},
-    repair::{
+use crate::{
+    integrity::{
         Losses,
-        comparison::Comparison,
+        listing::Comparison,
         transfer::{COPIES, key_of},
     },
-    roles::marker_of,
-    task::retry,
+    storage::{
+        marker::{Marker, Role, Unchecked},
+        roles::marker_of,
+        task::retry,
+    },
 };
 use anyhow::Context as _;
 use async_trait::async_trait;
 use flotilla_base::workers::{Report, Scope, Worker};
 use flotilla_blobstore::{BlobStore, Key};
 use flotilla_metadata::{MetadataStore as _, query::LiveObject};
-use futures_util::{StreamExt as _, stream};
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
@@ -36,12 +38,25 @@ struct Check {
     needs_refill: bool,
 }
 
+/// Largest number of failed objects that are tried again by themselves. If more fail, the cause is the store.
+const FAILED_MAX: usize = 10_000;
+
 #[derive(Default)]
 pub(super) struct Results {
     healed: u64,
     pub(super) losses: Losses,
-    /// The last error. Its object is tried again.
+    /// The last error.
     pub(super) failure: Option<anyhow::Error>,
+    /// The objects that could not be checked or copied, as long as they are few.
+    failed: BTreeSet<Key>,
+}
+
+impl Results {
+    /// Takes the objects to try again. `None` if they are so many that the whole check must be repeated.
+    pub(super) fn take_failed(&mut self) -> Option<Vec<Key>> {
+        let failed = std::mem::take(&mut self.failed);
+        (failed.len() <= FAILED_MAX).then(|| failed.into_iter().collect())
+    }
 }
 
 /// The reason to check a primary with this role. No check resolves a conflict.
@@ -76,7 +91,13 @@ impl SecondaryStore {
                 Err(error) => self.tasks.check.pause_after(error).await,
             }
         }
-        check.results.failure.map_or(Ok(()), Err)?;
+        while let Some(failure) = check.results.failure.take() {
+            let is_same_check = self.stores.roles().primary == role;
+            let Some(failed) = check.results.take_failed().filter(|_| is_same_check) else { return Err(failure) };
+            self.tasks.check.pause_after(failure).await;
+            self.heal_all(failed, &mut check.results).await;
+            self.healer.record_losses(&mut check.results.losses).await?;
+        }
 
         let primary = self.stores.primary();
         let record = self.store_record()?;
@@ -127,13 +148,18 @@ impl SecondaryStore {
 
     /// An object that fails does not hold up the others.
     pub(super) async fn heal_all(&self, keys: Vec<Key>, results: &mut Results) {
-        let repairs: Vec<_> = keys.into_iter().map(|key| self.heal(key)).collect();
+        let repairs: Vec<_> = keys.into_iter().map(|key| self.heal(key.clone()).map(|result| (key, result))).collect();
         let mut repairs = stream::iter(repairs).buffer_unordered(COPIES);
-        while let Some(result) = repairs.next().await {
+        while let Some((key, result)) = repairs.next().await {
             match result {
                 Ok(None) => results.healed += 1,
                 Ok(Some(lost)) => _ = results.losses.insert(lost.list),
-                Err(error) => results.failure = Some(error),
+                Err(error) => {
+                    results.failure = Some(error);
+                    if results.failed.len() <= FAILED_MAX {
+                        results.failed.insert(key);
+                    }
+                }
             }
         }
     }

@@ -5,9 +5,9 @@ use super::{
     expiry,
     session::Session,
 };
-use crate::storage::{
-    repair::{Losses, comparison::Comparison, run_all, transfer},
-    task::retry,
+use crate::{
+    integrity::{Losses, listing::Comparison, run_all, transfer},
+    storage::task::retry,
 };
 use flotilla_base::{config, rate::Rate};
 use flotilla_blobstore::Key;

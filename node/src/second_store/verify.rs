@@ -7,11 +7,11 @@ use crate::{
         check, log,
         read::{Archive, Point},
     },
-    gc::verify::Backups,
-    storage::{
-        marker::{Claim, Marker, ensure_ours},
-        repair::transfer::{self, Copied},
+    integrity::{
+        transfer::{self, Copied},
+        verify::Backups,
     },
+    storage::marker::{Claim, Marker, ensure_ours},
 };
 use anyhow::Context as _;
 use async_trait::async_trait;

@@ -44,7 +44,7 @@ use crate::{
     storage::roles::Stores,
     webhooks::{
         RegistryUrl,
-        namespace::{Dispatcher, Sender},
+        namespace::{Dispatcher, Notifier},
         settings::EventSettings,
     },
 };
@@ -193,8 +193,8 @@ struct Node {
 }
 
 impl Node {
-    fn webhook_sender(&self) -> anyhow::Result<Arc<Sender>> {
-        Sender::new(self.access.clone(), RegistryUrl::new(&self.config)).map(Arc::new)
+    fn webhook_notifier(&self) -> anyhow::Result<Arc<Notifier>> {
+        Notifier::new(self.access.clone(), RegistryUrl::new(&self.config)).map(Arc::new)
     }
 
     /// Starts what must run before the node is ready: the ports for operators, and the tasks that watch Raft and the store.
@@ -261,8 +261,10 @@ impl Node {
         self.start_cache_cleanup().await?;
         self.say(Readiness::Ready);
         self.start_workers(settings_of_gc, gc_metrics);
-        self.supervisor
-            .run(Dispatcher::new(self.raft.clone(), self.access.clone(), self.webhook_sender()?), Dispatcher::INTERVAL);
+        self.supervisor.run(
+            Dispatcher::new(self.raft.clone(), self.access.clone(), self.webhook_notifier()?),
+            Dispatcher::INTERVAL,
+        );
         self.run_remotes(settings_of_events);
         if let Some(archiver) = &running.archiver {
             backup::run(archiver, &mut running.services, &self.supervisor);

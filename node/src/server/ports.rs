@@ -7,8 +7,8 @@ use super::{
 use crate::{
     acme,
     admin::{self, Admin},
-    gc::verify::Verifier,
     http::{self, connection::server},
+    integrity::verify::Verifier,
 };
 use anyhow::Context;
 use flotilla_base::lifecycle::Lifecycle;
@@ -65,7 +65,7 @@ impl Node {
             addresses: self.addresses(),
             secondary: self.secondary.clone(),
             storage: self.storage_survey.clone(),
-            webhook_sender: self.webhook_sender()?,
+            webhook_notifier: self.webhook_notifier()?,
             layer_release: admin::purge::LayerRelease::new(self.raft.clone(), self.registry.clone()),
             fleet: self.fleet.clone(),
         };

@@ -7,6 +7,7 @@ use crate::{
         storage::StorageRefresh,
     },
     gc::{self, Share, ShareOf, settings::Delays},
+    integrity,
     registry::workers::{
         blocked_images::{self, Blocks},
         merge::BlobMerger,
@@ -14,11 +15,10 @@ use crate::{
     },
     replication::{PairingReview, sites::Sites},
     retention::worker::Retention,
-    second_store::{FindLosses, RepairObjects, ScheduledPurges},
+    second_store::{FindLostWrites, RepairObjects, ScheduledPurges},
 };
 use flotilla_base::{
     audit::worker::{self, AuditMarks},
-    config::Gc,
     workers::settings::{self, Replicated},
 };
 use flotilla_blobstore::blobcache::worker::CacheCleanup;
@@ -77,7 +77,7 @@ impl Node {
 
     fn start_store_workers(&self) {
         self.supervisor.run(StorageRefresh::new(self.storage_survey.clone()), StorageRefresh::INTERVAL);
-        self.supervisor.run(FindLosses::new(self.secondary.clone()), FindLosses::INTERVAL);
+        self.supervisor.run(FindLostWrites::new(self.secondary.clone()), FindLostWrites::INTERVAL);
         if self.config.second_store.is_some() {
             self.supervisor.run(RepairObjects(self.secondary.clone()), RepairObjects::INTERVAL);
             self.supervisor.run(ScheduledPurges(self.secondary.clone()), ScheduledPurges::INTERVAL);
@@ -85,18 +85,15 @@ impl Node {
     }
 
     fn start_garbage_collection(&self, metrics: gc::Metrics) {
-        let Gc { rate, rehash, recount, scrub, .. } = self.config.gc;
         let setup = gc::Setup {
             metadata: self.outage.content(),
             blobs: self.blobs.clone(),
-            rate,
-            rehash,
-            recount,
-            scrub,
+            rate: self.config.gc.rate,
             share: share_of(self.raft.clone()),
             metrics,
         };
         gc::run(&self.supervisor, &setup);
+        integrity::run(&self.supervisor, &setup, &self.config.gc);
 
         let release = LayerRelease::new(self.raft.clone(), self.registry.clone());
         let second_store_delay = self.config.second_store.as_ref().map_or(Some(Duration::ZERO), |it| it.delete_delay);

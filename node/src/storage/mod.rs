@@ -1,4 +1,4 @@
-//! The blob stores of a cluster: their markers, their roles, their health and their repair. `backup`, `fencing`, `degraded` and
+//! The blob stores of a cluster: their markers, their roles and their health. `backup`, `fencing`, `degraded` and
 //! `second_store` build on this module, and share its terms and promises.
 //!
 //! # Terms
@@ -23,14 +23,13 @@
 //!
 //! # Parts
 //!
-//! Each uses only those above it. The first four do not know Raft, so that the registry and collection can use them.
+//! Each uses only those above it. The first three do not know Raft, so that the registry and collection can use them.
 //!
 //! | part | job | runs on |
 //! |---|---|---|
 //! | `marker` | the format of the marker, and the check before a write or a delete | |
-//! | `integrity` | whether a failed read means a damaged object or an unavailable store | every reader |
+//! | `diagnosis` | whether a failed read means a damaged object or an unavailable store | every reader |
 //! | `roles` | which store is the primary; reads that use both | every node |
-//! | `repair` | the comparison of state and listing, and the healer | whoever finds damage |
 //! | `task` | results and retries of the tasks that use a store | |
 //! | `monitor` | one for each store: its owner, its failures and its hazards | every node |
 //!
@@ -40,9 +39,8 @@
 //! `Stores::wait_until` for the roles; and the reports of the monitors. A task of the leader runs in a `select!` beside the wait
 //! for the end of its term, so it must be safe to cancel at every `await`, as it is at a crash.
 
-pub(crate) mod integrity;
+pub(crate) mod diagnosis;
 pub(crate) mod marker;
 pub(crate) mod monitor;
-pub(crate) mod repair;
 pub(crate) mod roles;
 pub(crate) mod task;

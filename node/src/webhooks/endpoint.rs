@@ -1,28 +1,27 @@
 //! An endpoint of the section `notifications`: sends one event at a time, again and again until the receiver accepts it.
 
-use super::metrics::{Metrics, Outcome};
-use anyhow::{Context, bail};
+use super::{
+    metrics::{Metrics, Outcome},
+    sender::{Message, Redirects, Sender},
+};
+use anyhow::Context;
 use bytes::Bytes;
 use flotilla_base::{backoff::Backoff, config, telemetry::Throttle};
-use flotilla_client::http::{Body, Client, Reply};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::Semaphore,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 use tracing::{error, info, warn};
 
-/// Maximum number of redirects to follow, as in Go's HTTP client.
-const REDIRECTS_MAX: usize = 10;
 /// Pause after the first failure of an event. It doubles after each further one, up to `backoff`.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Headers that the client sets itself. As in registry:2, those of the configuration have no effect.
 const OWN_HEADERS: [HeaderName; 5] =
     [header::HOST, header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::TRAILER, header::CONNECTION];
-const AGENT: HeaderValue = HeaderValue::from_static(concat!("flotilla/", env!("CARGO_PKG_VERSION")));
 
 /// An endpoint. All deliveries to it share the count of failures.
 pub(crate) struct Endpoint {
@@ -30,12 +29,12 @@ pub(crate) struct Endpoint {
     pub(super) metrics: Metrics,
     /// Counts new events.
     pub(super) added: Counter,
-    client: Client,
+    sender: Sender,
     headers: HeaderMap,
     failures: Mutex<Failures>,
     /// Time of the last message about lost events.
     reported: Throttle,
-    /// The same for the message about a wrong URL.
+    /// Time of the last message about a wrong URL.
     moved: Throttle,
     /// While the endpoint fails, there is only one attempt at a time.
     turn: Semaphore,
@@ -53,8 +52,8 @@ struct Failures {
 }
 
 impl Endpoint {
-    pub(super) fn new(config: config::Endpoint, client: Client, metrics: Metrics) -> anyhow::Result<Arc<Self>> {
-        let mut headers = harmless(config.media_type);
+    pub(super) fn new(config: config::Endpoint, sender: Sender, metrics: Metrics) -> anyhow::Result<Arc<Self>> {
+        let mut headers = HeaderMap::new();
         for (name, value) in &config.headers {
             let (name, value) = (HeaderName::try_from(name.as_str()), HeaderValue::try_from(value.as_str()));
             let (name, value) = (name.context("headers")?, value.context("headers")?);
@@ -68,7 +67,7 @@ impl Endpoint {
             places: Semaphore::new(config.concurrency),
             config,
             metrics,
-            client,
+            sender,
             headers,
             failures,
             reported,
@@ -108,21 +107,31 @@ impl Endpoint {
         if let Some(rest) = self.rest() {
             sleep(rest).await;
         }
-        let answer = timeout(self.config.timeout, self.post(body)).await;
-        let name = &self.config.name;
-        let (outcome, failure) = match answer {
-            Ok(Ok(reply)) => {
-                let status = reply.status;
-                // The status counts, also if the body never ends.
-                reply.discard().await;
+        let config::Endpoint { name, url, media_type, timeout, .. } = &self.config;
+        let message = Message {
+            url: url.clone(),
+            media_type,
+            secret_headers: &self.headers,
+            body,
+            timeout: *timeout,
+            redirects: Redirects::All,
+        };
+        let (outcome, failure) = match self.sender.send(message).await {
+            Ok(response) => {
+                let status = response.status;
                 self.metrics.answered(name, status);
+                // Status 302 and 303 can follow a request that has had its effect.
+                if response.has_moved {
+                    self.moved.warn(|| {
+                        format!("notifications: endpoint {name} has moved, and gets no events: correct its URL")
+                    });
+                }
                 // As in registry:2.
                 let is_accepted = status.is_success() || status.is_redirection();
                 let failure = (!is_accepted).then(|| format!("status {status}"));
                 (if is_accepted { Outcome::Success } else { Outcome::Failure }, failure)
             }
-            Ok(Err(error)) => (Outcome::Error, Some(format!("{error:#}"))),
-            Err(_) => (Outcome::Error, Some(format!("no response within {:?}", self.config.timeout))),
+            Err(error) => (Outcome::Error, Some(format!("{:#}", anyhow::Error::new(error)))),
         };
         self.metrics.sent(name, outcome);
         self.note(failure.as_deref());
@@ -168,45 +177,4 @@ impl Endpoint {
     fn failures(&self) -> MutexGuard<'_, Failures> {
         self.failures.lock()
     }
-
-    /// Sends a request and follows redirects like Go's HTTP client. But another server gets none of the configured headers.
-    async fn post(&self, body: Bytes) -> anyhow::Result<Reply> {
-        let (mut uri, mut method, mut body) = (self.config.url.clone(), Method::POST, body);
-        let mut headers = self.headers.clone();
-        for _ in 0..=REDIRECTS_MAX {
-            let mut request = Request::new(Body::from(body.clone()));
-            (*request.uri_mut(), *request.method_mut(), *request.headers_mut()) =
-                (uri.clone(), method.clone(), headers.clone());
-            let reply = self.client.send(request).await?;
-            let Some(next) = reply.redirect(&uri) else { return Ok(reply) };
-            let status = reply.status;
-            reply.discard().await;
-            if !matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT) {
-                // Status 302 and 303 can follow a request that has had its effect.
-                if status == StatusCode::MOVED_PERMANENTLY {
-                    let name = &self.config.name;
-                    self.moved.warn(|| {
-                        format!("notifications: endpoint {name} has moved, and gets no events: correct its URL")
-                    });
-                }
-                (method, body) = (Method::GET, Bytes::new());
-            }
-            if !may_know_headers(&uri, &next) {
-                headers = harmless(self.config.media_type);
-            }
-            uri = next;
-        }
-        bail!("more than {REDIRECTS_MAX} redirects")
-    }
-}
-
-/// Headers for every server.
-pub(super) fn harmless(media_type: &'static str) -> HeaderMap {
-    let values = [(header::USER_AGENT, AGENT), (header::CONTENT_TYPE, HeaderValue::from_static(media_type))];
-    values.into_iter().collect()
-}
-
-/// True if `next` is the server that redirects, or the same one with TLS.
-fn may_know_headers(before: &Uri, next: &Uri) -> bool {
-    next.authority() == before.authority() && (next.scheme() == before.scheme() || next.scheme_str() == Some("https"))
 }

@@ -2,11 +2,12 @@
 //!
 //! The state has the events about changes (`metadata::state`), and the leader sends them (`deliver`). Each node sends
 //! those about the pulls of its own clients, from a queue on its disk (`pulls`). `endpoint` sends a single event until
-//! it is accepted. Read `envelope` next. The webhooks that owners add are in `namespace`.
+//! it is accepted. Read `envelope` next. The webhooks that owners add are in `namespace`. `sender` makes the
+//! requests of both kinds.
 //!
 //! Apply stores an event with each change of the content if `events.enabled` is set, or an endpoint or a replication rule
 //! with `to` needs it. The leader writes its event settings into the state, so all nodes store the same events. Any node
-//! answers readers of the feed, after a barrier (`admin::events`).
+//! answers readers of the feed, after a barrier (`admin::handlers::events`).
 //!
 //! An event describes the request that caused it. That description travels from the `Grant` through
 //! `MetadataStore::propose_for` into the log entry. Manifests, tags and the trash also record who changed them.
@@ -19,6 +20,7 @@ pub(crate) mod namespace;
 mod pull_line;
 mod pulls;
 mod registry_url;
+mod sender;
 pub(crate) mod settings;
 mod spool;
 mod start;
@@ -35,7 +37,6 @@ use deliver::Deliveries;
 use endpoint::Endpoint;
 use envelope::Reference;
 use flotilla_base::{config::Notifications, problems::kinds, workers::Supervisor};
-use flotilla_client::http::{Client, Settings};
 use flotilla_metadata::MetadataStore;
 use flotilla_proto::wire::metadata as wire;
 use metrics::{Backlog, Metrics};
@@ -92,11 +93,11 @@ impl Webhooks {
             Pulls::open(directory, size, setup, &[], None)?;
             return Ok(None);
         }
-        let client = Client::new(Settings::default())?;
+        let sender = sender::Sender::new()?;
         let metrics = earlier.map(|earlier| earlier.metrics.clone()).unwrap_or_default();
         metrics.register(registry, config.endpoints.iter().map(|endpoint| endpoint.name.as_str()));
         let endpoints = config.endpoints.iter().map(|endpoint| {
-            let opened = Endpoint::new(endpoint.clone(), client.clone(), metrics.clone());
+            let opened = Endpoint::new(endpoint.clone(), sender.clone(), metrics.clone());
             opened.with_context(|| format!("notifications: endpoint {}", endpoint.name))
         });
         let endpoints: Vec<Arc<Endpoint>> = endpoints.collect::<anyhow::Result<_>>()?;
@@ -130,8 +131,8 @@ impl Webhooks {
             supervisor
                 .run(Deliveries { setup, endpoint, registry_url: self.registry_url.clone() }, Deliveries::INTERVAL);
         }
-        for sender in self.pulls.iter().flat_map(|pulls| pulls.workers()) {
-            supervisor.run(sender, pulls::Sender::INTERVAL);
+        for worker in self.pulls.iter().flat_map(|pulls| pulls.workers()) {
+            supervisor.run(worker, pulls::PullDeliveries::INTERVAL);
         }
     }
 }

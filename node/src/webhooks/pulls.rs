@@ -93,8 +93,8 @@ impl Pulls {
     }
 
     /// Workers that send the events.
-    pub(super) fn workers(&self) -> impl Iterator<Item = Sender> {
-        self.0.iter().map(|queue| Sender { queue: queue.clone(), at: None })
+    pub(super) fn workers(&self) -> impl Iterator<Item = PullDeliveries> {
+        self.0.iter().map(|queue| PullDeliveries { queue: queue.clone(), at: None })
     }
 
     /// Writes the last events to the disk, for at most `limit`.
@@ -106,19 +106,19 @@ impl Pulls {
 }
 
 /// Worker that sends the events of one queue, one after the other.
-pub(super) struct Sender {
+pub(super) struct PullDeliveries {
     queue: Arc<Queue>,
     /// Place after the last event that was sent; `None` before the first pass.
     at: Option<spool::Position>,
 }
 
-impl Sender {
+impl PullDeliveries {
     /// Time between two passes.
     pub(super) const INTERVAL: Duration = Duration::from_millis(200);
 }
 
 #[async_trait]
-impl Worker for Sender {
+impl Worker for PullDeliveries {
     const NAME: &'static str = "webhook_pulls";
     const SCOPE: Scope = Scope::EveryNode;
 

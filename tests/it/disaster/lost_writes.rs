@@ -4,7 +4,13 @@ use super::*;
 use crate::accidents::archived;
 use flotilla_tests::relay::Line;
 use http::Method;
-use std::process::Command;
+use std::{
+    process::Command,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
 
 /// The scrub would need hours to reach an object, as in a large registry.
 const SLOW_SCRUB: &str = "gc: {scrub: 1}\n";
@@ -52,6 +58,45 @@ async fn lost_layers_are_reported_with_and_without_a_restart() {
         push(&node.client(), tag, length).await;
         assert!(!ctl(node, "broken").await.1.contains("team/app"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_object_is_tried_again_without_another_listing_of_the_store() {
+    let bucket = Bucket::start().await;
+    let mut cluster = Cluster::builder().nodes(1).sections(SLOW_SCRUB).prepare().unwrap();
+    start_with(&mut cluster, &bucket.driver(), None).await;
+    push(&cluster.client(), "v1", 1_234).await;
+    cluster.nodes[0].stop().await.unwrap();
+
+    let (layer, _) = bucket.content.objects().into_iter().find(|(_, length)| *length == 1_234).unwrap();
+    let whole_store = format!("prefix={}/", layer.rsplitn(4, '/').last().unwrap());
+    let [reads, listings] = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
+    let counters = (reads.clone(), listings.clone());
+    bucket.set_fault(move |asked| {
+        let target = percent_encoding::percent_decode_str(&asked.uri().to_string()).decode_utf8_lossy().into_owned();
+        let is_read = asked.method() == Method::GET && target.ends_with(&layer);
+        counters.0.fetch_add(is_read.into(), Relaxed);
+        counters.1.fetch_add(target.split(['?', '&']).any(|part| part == whole_store).into(), Relaxed);
+        is_read.then(|| gcs::error(403, "InvalidObjectState").map(full))
+    });
+    cluster.restart(0).await.unwrap();
+    let node = &cluster.nodes[0];
+
+    let listings_after = async |attempts| {
+        wait_for("more attempts", LIMIT, || ready((reads.load(Relaxed) >= attempts).then_some(()))).await;
+        listings.load(Relaxed)
+    };
+    says(node, "workers", "InvalidObjectState").await;
+    let at_first = listings_after(reads.load(Relaxed) + 1).await;
+    assert!(at_first > 0);
+    assert_eq!(listings_after(reads.load(Relaxed) + 3).await, at_first);
+
+    bucket.set_fault(|_| None);
+    wait_for("the worker to succeed", LIMIT, || async {
+        (!ctl(node, "workers").await.1.contains("InvalidObjectState")).then_some(())
+    })
+    .await;
+    assert_eq!(listings.load(Relaxed), at_first);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

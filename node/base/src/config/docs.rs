@@ -19,7 +19,7 @@ pub fn manual() -> String {
          neither is given, the node uses the first of these files that exists: {files}. If there is no \
          configuration file, it uses only environment variables and defaults.\n\n\
          This page is generated from `node/base/src/config`. To regenerate it, run `FLOTILLA_WRITE_DOCS=1 cargo test \
-         -p flotilla-node manual`.\n\n\
+         -p flotilla-base manual`.\n\n\
          ## Durations and sizes\n\n\
          Durations and sizes use the same syntax in the configuration file, the policy, command-line flags and \
          the web UI.\n\n\

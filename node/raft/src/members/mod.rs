@@ -9,7 +9,7 @@
 //! command. Nodes tell each other their zones in their answers.
 //!
 //! A member is removed if it is silent and a new disk has its address, or if it is a learner that has been silent for
-//! `cluster.forgetafter`. Only operators remove other members (`admin::nodes`).
+//! `cluster.forgetafter`. Only operators remove other members (`flotillactl node remove`).
 
 mod voters;
 
@@ -145,7 +145,7 @@ impl Requests {
     }
 }
 
-/// Creates the desk and the task that handles its requests. `cluster` is the section of the configuration.
+/// Creates the queue of requests, and the task that handles them. `cluster` is the section of the configuration.
 pub(crate) fn open(
     replica: Arc<Replica>,
     cluster: Option<config::Cluster>,

@@ -86,7 +86,7 @@ impl Handler for RotateRobot {
     }
 }
 
-/// The JSON response is empty. The REST route writes the name into its audit line.
+/// The JSON response is `null`. The REST route writes the name into its audit line.
 pub(crate) struct DeletedRobot {
     pub(crate) full_name: String,
 }
@@ -128,6 +128,7 @@ fn robots(context: &Context) -> Result<&Robots> {
 fn manager(context: &Context) -> Result<Manager> {
     match &context.sender {
         Sender::Operator(_) => Ok(Manager::of_operator()),
+        // An auditor gets here only for reads.
         Sender::User(user) if !context.is_restricted => Ok(Manager::of_admin(user.caller.clone())),
         Sender::User(user) => Manager::of(&user.policy, &user.caller)
             .ok_or_else(|| Error::Forbidden("the caller manages no repository".to_owned())),

@@ -43,7 +43,7 @@ impl Handler for ForgetSource {
         if !was_known {
             refuse!("there is no source {name:?}; `flotillactl running list` shows all");
         }
-        info!("an operator removed the report of {name}");
+        info!("{} removed the report of {name}", context.who());
         Ok(())
     }
 }

@@ -168,14 +168,16 @@ impl Handler for ListDeletedRepositories {
         };
         let scope = context.listing()?.scope();
         let mut visible = Vec::new();
-        for record in view.trashed_repositories(name.as_ref(), LISTED_MAX)? {
+        // The repositories of others must not crowd out a user's own.
+        let limit = if context.is_restricted { usize::MAX } else { LISTED_MAX };
+        for record in view.trashed_repositories(name.as_ref(), limit)? {
             if scope.contains(&record.name)
                 && (context.restricted_user().is_none() || view.is_trash_of_present_namespace(&record)?)
             {
                 visible.push(record);
             }
         }
-        visible.into_iter().map(describe).collect()
+        visible.into_iter().take(LISTED_MAX).map(describe).collect()
     }
 }
 

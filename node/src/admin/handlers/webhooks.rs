@@ -116,8 +116,11 @@ impl Handler for TestWebhook {
             refuse!("{reason}");
         }
         let receiver = webhooks::Receiver { namespace: &namespace, name: &name, target: &target };
-        let sent =
-            context.services()?.webhook_sender.send_test(context.metadata().view()?, receiver, context.actor()).await?;
+        let sent = context
+            .services()?
+            .webhook_notifier
+            .send_test(context.metadata().view()?, receiver, context.actor())
+            .await?;
         context
             .change(wire::RecordDeliveries {
                 namespace,

@@ -22,10 +22,10 @@ use crate::{
         restore::{HOLD, Source, Successor, is_unrestorable},
     },
     fencing::{self, NOTICE, call::Caller},
+    integrity::listing::sample_refusal,
     second_store::ensure_unused,
     storage::{
         marker::{Marker, Role, Unchecked},
-        repair::comparison::sample_refusal,
         roles::Stores,
     },
 };

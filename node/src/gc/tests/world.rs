@@ -27,18 +27,18 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 /// Marker of the store, with the fields that the workers read.
-pub(super) const MARKER: &str = r#"{"cluster_id":"c","incarnation":"i","token":"t"}"#;
+pub(crate) const MARKER: &str = r#"{"cluster_id":"c","incarnation":"i","token":"t"}"#;
 
 /// Metadata store that counts changes, and loses one on demand.
 #[derive(Default)]
-pub(super) struct Log {
-    pub(super) store: LocalStore,
+pub(crate) struct Log {
+    pub(crate) store: LocalStore,
     entries: AtomicU64,
-    pub(super) lose_next: AtomicBool,
+    pub(crate) lose_next: AtomicBool,
     /// True while no majority confirms the history of this node.
-    pub(super) is_doubted: AtomicBool,
-    pub(super) has_clients: AtomicBool,
-    pub(super) is_backlogged: AtomicBool,
+    pub(crate) is_doubted: AtomicBool,
+    pub(crate) has_clients: AtomicBool,
+    pub(crate) is_backlogged: AtomicBool,
 }
 
 #[async_trait]
@@ -83,17 +83,17 @@ impl MetadataStore for Log {
 
 /// Blob store that counts requests.
 #[derive(Default)]
-pub(super) struct Store {
-    pub(super) memory: Memory,
+pub(crate) struct Store {
+    pub(crate) memory: Memory,
     deletes: AtomicU64,
     lists: AtomicU64,
     /// Keys of all delete requests, in order.
-    pub(super) deleted: Mutex<Vec<Key>>,
+    pub(crate) deleted: Mutex<Vec<Key>>,
     /// Keys that cannot be deleted.
-    pub(super) stuck: Mutex<BTreeSet<Key>>,
+    pub(crate) stuck: Mutex<BTreeSet<Key>>,
     /// True if requests for the length of an object fail.
-    pub(super) blind: AtomicBool,
-    pub(super) second_store_lags: AtomicBool,
+    pub(crate) blind: AtomicBool,
+    pub(crate) second_store_lags: AtomicBool,
 }
 
 #[async_trait]
@@ -172,24 +172,23 @@ impl BlobStore for Store {
 }
 
 /// Registry, stores, and one worker of each kind.
-pub(super) struct World {
-    pub(super) log: Arc<Log>,
-    pub(super) store: Arc<Store>,
-    pub(super) registry: Registry,
-    pub(super) grant: Grant<Push>,
-    pub(super) setup: Setup,
-    pub(super) workers: Workers,
+pub(crate) struct World {
+    pub(crate) log: Arc<Log>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) registry: Registry,
+    pub(crate) grant: Grant<Push>,
+    pub(crate) setup: Setup,
+    pub(crate) workers: Workers,
 }
 
-pub(super) struct Workers {
+pub(crate) struct Workers {
     pub(super) collect: Shorten<queues::Links>,
     pub(super) manifests: Shorten<queues::Manifests>,
     pub(super) trash: Shorten<queues::Trash>,
     pub(super) drain: Shorten<queues::Repositories>,
     pub(super) start: Shorten<queues::Lists>,
-    pub(super) delete: delete::Delete,
-    pub(super) sweep: sweep::Sweep,
-    pub(super) scrub: scrub::Scrub,
+    pub(crate) delete: delete::Delete,
+    pub(crate) sweep: sweep::Sweep,
 }
 
 impl Workers {
@@ -202,13 +201,12 @@ impl Workers {
             start: Shorten::new(setup.clone()),
             delete: delete::Delete::new(setup.clone()),
             sweep: sweep::Sweep::new(setup.clone()),
-            scrub: scrub::Scrub::new(setup.clone()),
         }
     }
 }
 
 /// Runs passes until one does not ask for another. Returns the number of changed items.
-pub(super) async fn passes<W: Worker>(worker: &mut W) -> u64 {
+pub(crate) async fn passes<W: Worker>(worker: &mut W) -> u64 {
     let (stop, mut done) = (CancellationToken::new(), 0);
     for _ in 0..1_000 {
         let Report { done: now, more } = worker.pass(&stop).await.expect("pass");
@@ -228,28 +226,19 @@ pub(crate) async fn settle(metadata: Arc<dyn MetadataStore>, blobs: Arc<dyn Blob
     passes(&mut delete::Delete::new(setup)).await;
 }
 
-pub(super) fn setup(metadata: Arc<dyn MetadataStore>, blobs: Arc<dyn BlobStore>, index: usize, of: usize) -> Setup {
+pub(crate) fn setup(metadata: Arc<dyn MetadataStore>, blobs: Arc<dyn BlobStore>, index: usize, of: usize) -> Setup {
     let share: ShareOf = Arc::new(move || Some(Share { index, of, leads: index == 0 }));
-    Setup {
-        metadata,
-        blobs,
-        rate: usize::MAX,
-        rehash: flotilla_base::config::Rehash::Rate(1 << 20),
-        recount: None,
-        scrub: 1_000,
-        share,
-        metrics: Metrics::default(),
-    }
+    Setup { metadata, blobs, rate: usize::MAX, share, metrics: Metrics::default() }
 }
 
-pub(super) fn digest(bytes: &[u8]) -> Digest {
+pub(crate) fn digest(bytes: &[u8]) -> Digest {
     let mut hasher = Hasher::new(Algorithm::Sha256);
     hasher.update(bytes);
     hasher.finish()
 }
 
 impl World {
-    pub(super) async fn new() -> Self {
+    pub(crate) async fn new() -> Self {
         let (log, store) = (Arc::new(Log::default()), Arc::new(Store::default()));
         let (cluster_id, incarnation, token) = ("c".to_owned(), "i".to_owned(), "t".to_owned());
         let create = wire::CreateStore { cluster_id, incarnation, token };
@@ -263,11 +252,11 @@ impl World {
         Self { log, store, registry, grant, setup, workers }
     }
 
-    pub(super) fn apply(&self, command: Command) -> Outcome {
+    pub(crate) fn apply(&self, command: Command) -> Outcome {
         self.log.store.apply(command).expect("applied")
     }
 
-    pub(super) async fn push(&self, bytes: impl Into<Bytes>) -> Digest {
+    pub(crate) async fn push(&self, bytes: impl Into<Bytes>) -> Digest {
         let bytes = bytes.into();
         let digest = digest(&bytes);
         let body = stream::iter([Ok(bytes)]).boxed();
@@ -276,7 +265,7 @@ impl World {
     }
 
     /// Begins an upload with `bytes`, and returns its id.
-    pub(super) async fn begin(&self, bytes: impl Into<Bytes>) -> Uuid {
+    pub(crate) async fn begin(&self, bytes: impl Into<Bytes>) -> Uuid {
         let upload = self.registry.open_upload(&self.grant, Algorithm::Sha256).await.expect("opened");
         let body = stream::iter([Ok(bytes.into())]).boxed();
         let chunk = Chunk { body, start: None };
@@ -285,13 +274,13 @@ impl World {
     }
 
     /// Begins and cancels an upload, so that its bytes are garbage at once.
-    pub(super) async fn abandon(&self, bytes: impl Into<Bytes>) {
+    pub(crate) async fn abandon(&self, bytes: impl Into<Bytes>) {
         let upload = self.begin(bytes).await;
         self.registry.cancel_upload(&self.grant, upload).await.expect("cancelled");
     }
 
     /// Stores a manifest that references `blobs`, with a tag.
-    pub(super) fn put_manifest(&self, tag: &str, blobs: &[Digest]) -> Digest {
+    pub(crate) fn put_manifest(&self, tag: &str, blobs: &[Digest]) -> Digest {
         let manifest = digest(tag.as_bytes());
         let mut blobs: Vec<Bytes> = blobs.iter().map(|blob| blob.to_bytes().into()).collect();
         blobs.sort();
@@ -310,26 +299,26 @@ impl World {
     }
 
     /// Key of the first segment of a blob.
-    pub(super) fn key_of(&self, digest: &Digest) -> Key {
+    pub(crate) fn key_of(&self, digest: &Digest) -> Key {
         let view = self.view();
         let list = view.blob_anywhere(digest).expect("read").expect("a blob").segment_list;
         view.segments(&list, 1).expect("read")[0].key.parse().expect("a key")
     }
 
-    pub(super) fn is_suspect(&self, digest: &Digest) -> bool {
+    pub(crate) fn is_suspect(&self, digest: &Digest) -> bool {
         self.view().blob_anywhere(digest).expect("read").expect("a blob").suspect
     }
 
-    pub(super) fn advance(&self, time: Duration) {
+    pub(crate) fn advance(&self, time: Duration) {
         self.log.store.advance(time).expect("applied");
     }
 
-    pub(super) fn view(&self) -> View {
+    pub(crate) fn view(&self) -> View {
         self.log.view().expect("view")
     }
 
-    /// Runs all workers except the scrub until nothing is due.
-    pub(super) async fn collect(&mut self) -> u64 {
+    /// Runs all workers until nothing is due.
+    pub(crate) async fn collect(&mut self) -> u64 {
         let all = &mut self.workers;
         let mut done = passes(&mut all.trash).await + passes(&mut all.manifests).await;
         done += passes(&mut all.drain).await + passes(&mut all.collect).await;
@@ -338,13 +327,13 @@ impl World {
     }
 
     /// Numbers of log entries, deletes and listings since the last call.
-    pub(super) fn spent(&self) -> (u64, u64, u64) {
+    pub(crate) fn spent(&self) -> (u64, u64, u64) {
         let take = |count: &AtomicU64| count.swap(0, Relaxed);
         (take(&self.log.entries), take(&self.store.deletes), take(&self.store.lists))
     }
 
     /// Keys of the store's objects.
-    pub(super) fn keys(&self) -> Vec<Key> {
+    pub(crate) fn keys(&self) -> Vec<Key> {
         self.store.memory.keys()
     }
 }

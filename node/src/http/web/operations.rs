@@ -57,7 +57,9 @@ pub(super) fn route_error(error: admin::Error) -> Error {
         admin::Error::Malformed(reason) => registry::Error::Invalid(reason),
         admin::Error::Refused(reason) => registry::Error::Conflict(reason),
         admin::Error::Busy => registry::Error::Busy,
-        admin::Error::NoRepository { name, .. } | admin::Error::NotFound(name) => registry::Error::NameUnknown(name),
+        admin::Error::NoRepository { name, .. } | admin::Error::NoRepositoryForUser(name) => {
+            registry::Error::NameUnknown(name)
+        }
         admin::Error::Panicked(cause) => registry::Error::Internal(cause.to_string()),
         admin::Error::Failed(cause) => {
             let known =

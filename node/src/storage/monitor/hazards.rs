@@ -1,10 +1,12 @@
 //! Looks for what makes blobs unreadable although the store answers: lifecycle rules, and cold storage classes.
 
 use super::{Found, Monitors};
-use crate::storage::{
-    repair::comparison::sample_refusal,
-    roles::StoreId,
-    task::{Task, retry},
+use crate::{
+    integrity::listing::sample_refusal,
+    storage::{
+        roles::StoreId,
+        task::{Task, retry},
+    },
 };
 use flotilla_blobstore::{BlobStore, Error};
 use flotilla_metadata::MetadataStore as _;

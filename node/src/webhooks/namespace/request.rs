@@ -5,10 +5,12 @@ use super::{harbor, words};
 use crate::{
     auth::{Access, Caller, Pull, allows_origin},
     registry::new_id,
-    webhooks::{RegistryUrl, endpoint::harmless},
+    webhooks::{
+        RegistryUrl,
+        sender::{Message, Redirects, Response, SendError, Sender},
+    },
 };
 use bytes::Bytes;
-use flotilla_client::http::{Body, Client, Reply, Settings};
 use flotilla_metadata::{self as metadata, View, clock};
 use flotilla_proto::{
     admin::namespaces::{AddWebhook, EVENTS},
@@ -16,14 +18,12 @@ use flotilla_proto::{
     oci::RepositoryName,
     wire::metadata as wire,
 };
-use http::{HeaderValue, Request, StatusCode, header};
+use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::time::timeout;
 use url::Url;
 
 /// Longest time for a request with its redirects.
 const LIMIT: Duration = Duration::from_secs(10);
-const REDIRECTS_MAX: usize = 3;
 /// Longest URL, and longest header `Authorization`, in bytes.
 const SECRET_BYTES_MAX: usize = 2_048;
 /// Longest text in the record of a delivery, in characters.
@@ -99,9 +99,9 @@ pub(super) struct Sent {
     pub(super) retry_after: Option<Duration>,
 }
 
-/// Builds and sends the requests of all webhooks.
-pub(crate) struct Sender {
-    client: Client,
+/// Builds and sends the requests of the webhooks of all namespaces.
+pub(crate) struct Notifier {
+    sender: Sender,
     access: Arc<Access>,
     registry_url: RegistryUrl,
 }
@@ -119,9 +119,9 @@ struct Payload {
     body: Bytes,
 }
 
-impl Sender {
+impl Notifier {
     pub(crate) fn new(access: Arc<Access>, registry_url: RegistryUrl) -> anyhow::Result<Self> {
-        Ok(Self { client: Client::new(Settings::default())?, access, registry_url })
+        Ok(Self { sender: Sender::new()?, access, registry_url })
     }
 
     /// Sends an event once.
@@ -136,11 +136,9 @@ impl Sender {
         let payload = self.payload(&view, receiver, &event)?;
         drop(view);
 
-        let answer = timeout(LIMIT, post(&self.client, &hosts, receiver.target, payload))
-            .await
-            .unwrap_or_else(|_| Err(format!("no response within {} s", LIMIT.as_secs())));
-        let retry_after = answer.as_ref().ok().and_then(requested_pause);
-        let answer = answer.map(|reply| reply.status);
+        let answer = self.post(&hosts, receiver.target, payload).await;
+        let retry_after = answer.as_ref().ok().and_then(|response| response.retry_after);
+        let answer = answer.map(|response| response.status);
         let accepted = answer.as_ref().is_ok_and(StatusCode::is_success);
         // These statuses are about this one event.
         let is_final = accepted || answer.as_ref().is_ok_and(|status| matches!(status.as_u16(), 400 | 413 | 422));
@@ -190,45 +188,26 @@ impl Sender {
             body: harbor::body(format, event, &context).to_string().into(),
         })
     }
-}
 
-fn requested_pause(reply: &Reply) -> Option<Duration> {
-    flotilla_client::error::retry_after(reply.headers.get(header::RETRY_AFTER)?.to_str().ok()?)
-}
-
-async fn post(
-    client: &Client,
-    hosts: &[String],
-    target: &wire::WebhookTarget,
-    payload: Payload,
-) -> Result<Reply, String> {
-    let first = usable_url(target, hosts)?;
-    let mut url = first.clone();
-    for _ in 0..=REDIRECTS_MAX {
-        let mut request =
-            Request::post(url.as_str()).body(Body::from(payload.body.clone())).map_err(|_| "the URL is not valid")?;
-        *request.headers_mut() = harmless(payload.media_type);
-        if let Ok(value) = HeaderValue::from_bytes(&target.authorization)
-            && !value.is_empty()
-            && url.origin() == first.origin()
-        {
-            request.headers_mut().insert(header::AUTHORIZATION, value);
-        }
-        let uri = request.uri().clone();
-        let reply = client.send(request).await.map_err(|error| {
-            if error.is_distrust() {
-                "the certificate of the receiver is not trusted"
-            } else {
-                "the receiver cannot be reached"
+    /// The error is for the owners of the namespace, who must learn nothing about the network.
+    async fn post(&self, hosts: &[String], target: &wire::WebhookTarget, payload: Payload) -> Result<Response, String> {
+        let to_uri = |url: Url| url.as_str().parse::<Uri>().map_err(|_| "the URL is not valid".to_owned());
+        let authorization = HeaderValue::from_bytes(&target.authorization).ok().filter(|value| !value.is_empty());
+        let message = Message {
+            url: to_uri(usable_url(target, hosts)?)?,
+            media_type: payload.media_type,
+            secret_headers: &HeaderMap::from_iter(authorization.map(|value| (header::AUTHORIZATION, value))),
+            body: payload.body,
+            timeout: LIMIT,
+            redirects: Redirects::Checked(&|next| to_uri(allowed_url(&next.to_string(), hosts)?)),
+        };
+        self.sender.send(message).await.map_err(|error| match error {
+            SendError::Timeout(limit) => format!("no response within {} s", limit.as_secs()),
+            SendError::Connection(error) if error.is_distrust() => {
+                "the certificate of the receiver is not trusted".to_owned()
             }
-        })?;
-        // After other redirects, a client would send no body.
-        match reply.redirect(&uri).filter(|_| matches!(reply.status.as_u16(), 307 | 308)) {
-            Some(next) => {
-                url = allowed_url(&next.to_string(), hosts).map_err(|reason| format!("it redirects, but {reason}"))?
-            }
-            None => return Ok(reply),
-        }
+            SendError::Connection(_) => "the receiver cannot be reached".to_owned(),
+            SendError::ForbiddenRedirect(_) | SendError::TooManyRedirects(_) => error.to_string(),
+        })
     }
-    Err(format!("more than {REDIRECTS_MAX} redirects"))
 }

@@ -3,7 +3,7 @@
 
 use super::{
     harbor,
-    request::{Receiver, Sender, has_lost_secrets},
+    request::{Notifier, Receiver, has_lost_secrets},
     words,
 };
 use crate::auth::{Access, suspension};
@@ -39,7 +39,7 @@ const AGE_MAX_MS: u64 = 24 * HOUR_MS;
 pub(crate) struct Dispatcher {
     metadata: Arc<dyn MetadataStore>,
     access: Arc<Access>,
-    sender: Arc<Sender>,
+    notifier: Arc<Notifier>,
     /// Each returns the id of its webhook.
     tasks: JoinSet<(Bytes, Outcome)>,
     /// The webhooks that have events to send, by their ids.
@@ -97,8 +97,8 @@ struct Job {
 impl Dispatcher {
     pub(crate) const INTERVAL: Duration = Duration::from_millis(500);
 
-    pub(crate) fn new(metadata: Arc<dyn MetadataStore>, access: Arc<Access>, sender: Arc<Sender>) -> Self {
-        Self { metadata, access, sender, tasks: JoinSet::new(), busy: HashMap::new(), seen: None }
+    pub(crate) fn new(metadata: Arc<dyn MetadataStore>, access: Arc<Access>, notifier: Arc<Notifier>) -> Self {
+        Self { metadata, access, notifier, tasks: JoinSet::new(), busy: HashMap::new(), seen: None }
     }
 
     fn collect_results(&mut self) -> anyhow::Result<()> {
@@ -154,7 +154,7 @@ impl Worker for Dispatcher {
             if is_due(attempts) && self.tasks.len() < places {
                 attempts.next = None;
                 self.tasks.spawn(
-                    job.run(self.metadata.clone(), self.sender.clone())
+                    job.run(self.metadata.clone(), self.notifier.clone())
                         .map(|outcome| (id, outcome.unwrap_or(Outcome::STUCK))),
                 );
                 report.done += 1;
@@ -190,7 +190,7 @@ fn jobs(view: &metadata::View) -> Result<Vec<Job>, metadata::Error> {
 
 impl Job {
     /// Sends the next events in their order, and records that.
-    async fn run(self, metadata: Arc<dyn MetadataStore>, sender: Arc<Sender>) -> Result<Outcome, metadata::Error> {
+    async fn run(self, metadata: Arc<dyn MetadataStore>, notifier: Arc<Notifier>) -> Result<Outcome, metadata::Error> {
         let Self { namespace, name, target, cursor: before } = self;
         let view = metadata.view()?;
         // The namespace may have changed hands since this job was listed.
@@ -222,7 +222,7 @@ impl Job {
                 lost += 1;
             } else if let Some(event) = wanted {
                 let receiver = Receiver { namespace: &namespace, name: &name, target: &target };
-                let sent = sender.send(metadata.view()?, receiver, event).await?;
+                let sent = notifier.send(metadata.view()?, receiver, event).await?;
                 deliveries.push(sent.record);
                 if !sent.is_final {
                     let has_progressed = deliveries.iter().any(|delivery| delivery.accepted);

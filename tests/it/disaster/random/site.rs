@@ -313,7 +313,7 @@ impl Site {
     pub(super) fn log_tails(&self) -> String {
         let tail = |node: &Node| {
             let log = node.log_text();
-            let lines = Vec::from_iter(log.lines().filter(|line| line.contains("flotilla_node::")));
+            let lines = Vec::from_iter(log.lines().filter(|line| line.contains(" flotilla_")));
             format!("end of the log of {}:\n{}\n", node.cluster, lines[lines.len().saturating_sub(25)..].join("\n"))
         };
         self.cluster.nodes.iter().map(tail).collect()

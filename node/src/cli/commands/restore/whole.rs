@@ -6,11 +6,11 @@ use crate::{
         read::{self, Moment, Point},
         restore::Source,
     },
-    registry::broken,
-    storage::repair::{
-        comparison::Comparison,
+    integrity::{
+        listing::Comparison,
         transfer::{self, COPIES},
     },
+    registry::broken,
 };
 use bytes::Bytes;
 use flotilla_base::rate::Rate;

@@ -5,7 +5,7 @@
 //! and does not recount, unless it is the only node. A view is consistent, so a difference needs no second check. The worker
 //! never resumes collection: an operator has to find the cause first.
 
-use super::Setup;
+use crate::gc::Setup;
 use anyhow::Context;
 use async_trait::async_trait;
 use flotilla_base::workers::{Report, Scope, Worker};

@@ -3,7 +3,7 @@
 //! A write that replaces an object is read back. Its success alone proves nothing: after a failed request, a bucket's writer
 //! accepts any object of the right length, and a store that has damaged an object may also lose the write.
 
-use crate::storage::integrity::diagnose;
+use crate::storage::diagnosis::diagnose;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use flotilla_base::rate::Rate;

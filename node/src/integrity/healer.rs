@@ -1,25 +1,25 @@
 //! Repairs the primary store from the secondary, and marks the blobs that neither has as suspect.
 //!
-//! `integrity` decides what counts as damage. Anything else is an error, and the caller tries again later.
+//! `storage::diagnosis` decides what counts as damage. Anything else is an error, and the caller tries again later.
 
 use super::{
     run_all,
+    scan::{Depth, Scan},
     transfer::{self, Copied, key_of},
 };
-use crate::storage::{integrity::diagnose, marker::ensure_ours};
+use crate::storage::marker::ensure_ours;
 use anyhow::ensure;
 use bytes::Bytes;
 use flotilla_base::rate::Rate;
-use flotilla_blobstore::{BlobStore, Error, checksums::Renewal, read_objects};
+use flotilla_blobstore::{BlobStore, Error};
 use flotilla_metadata::{
     MetadataStore,
     query::{Blob, LiveObject},
 };
 use flotilla_proto::{
-    oci::{Digest, Hasher},
+    oci::Digest,
     wire::metadata::{self as wire, Segment},
 };
-use futures_util::TryStreamExt as _;
 use std::{collections::BTreeSet, sync::Arc};
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
@@ -41,6 +41,10 @@ pub(crate) struct Healer {
 }
 
 impl Healer {
+    pub(super) fn of(setup: &crate::gc::Setup) -> Self {
+        Self::new(setup.metadata.clone(), setup.blobs.clone())
+    }
+
     pub(crate) fn new(metadata: Arc<dyn MetadataStore>, primary: Arc<dyn BlobStore>) -> Self {
         Self { metadata, primary, needs_secondary: false }
     }
@@ -74,7 +78,7 @@ impl Healer {
     pub(crate) async fn heal_blob(&self, digest: Digest, blob: &Blob, rate: &Rate) -> anyhow::Result<bool> {
         let segments = self.metadata.view()?.segments(&blob.segment_list, blob.segments)?;
         let Some(secondary) = self.primary.secondary() else {
-            return self.verify_primary(digest, blob, &segments, rate).await;
+            return self.verify_primary(digest, blob, rate).await;
         };
 
         for segment in &segments {
@@ -82,12 +86,13 @@ impl Healer {
                 return Ok(false);
             }
         }
-        if self.verify_primary(digest, blob, &segments, rate).await? {
+        if self.verify_primary(digest, blob, rate).await? {
             return Ok(true);
         }
 
         // Only the digest shows the damage, for example in an adopted blob, which has no checksums yet.
-        if !self.unless_given_up(has_digest(&secondary, &segments, digest, rate, None).await)? {
+        let scan = Scan::new(&*self.metadata, secondary, Depth::Content(rate)).without_new_checksums();
+        if !self.unless_given_up(scan.check_blob(digest, blob).await.map(|defect| defect.is_none()))? {
             return Ok(false);
         }
         for segment in &segments {
@@ -95,7 +100,7 @@ impl Healer {
                 return Ok(false);
             }
         }
-        self.verify_primary(digest, blob, &segments, rate).await
+        self.verify_primary(digest, blob, rate).await
     }
 
     /// Repairs a blob that was found damaged in the primary, or else marks it as suspect. Returns true if it was marked.
@@ -141,21 +146,10 @@ impl Healer {
         Ok(())
     }
 
-    /// True if the bytes of a blob in the primary have its digest. Objects without checksums then get them, which also makes each
-    /// member's blob cache stop using the blocks that it has read while they were damaged.
-    async fn verify_primary(
-        &self,
-        digest: Digest,
-        blob: &Blob,
-        segments: &[Segment],
-        rate: &Rate,
-    ) -> anyhow::Result<bool> {
-        let mut renewal = Renewal::new(blob, segments);
-        let is_intact = has_digest(&self.primary, segments, digest, rate, Some(&mut renewal)).await?;
-        if is_intact {
-            renewal.store(&*self.metadata).await?;
-        }
-        Ok(is_intact)
+    /// True if the bytes of a blob in the primary have its digest.
+    async fn verify_primary(&self, digest: Digest, blob: &Blob, rate: &Rate) -> anyhow::Result<bool> {
+        let scan = Scan::new(&*self.metadata, self.primary.clone(), Depth::Content(rate));
+        Ok(scan.check_blob(digest, blob).await?.is_none())
     }
 
     /// Turns the failure of a secondary that was given up into "it lacks the object". Otherwise no push could replace a lost blob.
@@ -214,31 +208,4 @@ async fn has_copy(secondary: &dyn BlobStore, segment: &Segment) -> anyhow::Resul
         secondary.describe()
     );
     Ok(false)
-}
-
-/// True if the store has the objects of `segments`, and their bytes have this digest. `renewal` gets these bytes.
-async fn has_digest(
-    store: &Arc<dyn BlobStore>,
-    segments: &[Segment],
-    digest: Digest,
-    rate: &Rate,
-    mut renewal: Option<&mut Renewal>,
-) -> anyhow::Result<bool> {
-    let objects = segments.iter().map(|segment| Ok((key_of(segment)?, segment.length)));
-    let objects: Vec<_> = objects.collect::<anyhow::Result<_>>()?;
-    let mut pieces = read_objects(store.clone(), objects.clone());
-    let mut hasher = Hasher::new(digest.algorithm());
-    loop {
-        match pieces.try_next().await {
-            Ok(Some(piece)) => {
-                hasher.update(&piece);
-                if let Some(renewal) = &mut renewal {
-                    renewal.update(&piece);
-                }
-                rate.pay(piece.len() as u64).await;
-            }
-            Ok(None) => return Ok(hasher.finish() == digest),
-            Err(error) => return Ok(diagnose(&**store, &objects, error).await.map(|_| false)?),
-        }
-    }
 }

@@ -6,8 +6,11 @@ mod backups;
 
 pub(crate) use backups::Backups;
 
-use super::reading::{Pass, Step};
-use crate::storage::repair::Healer;
+use super::{
+    Healer,
+    listing::Page,
+    scan::{AllBlobs, Depth, Scan},
+};
 use anyhow::Context;
 use flotilla_base::{lifecycle::Lifecycle, rate::Rate};
 use flotilla_blobstore::{BlobStore, Key};
@@ -24,17 +27,12 @@ use flotilla_proto::{
     admin::{Refused, Verification, Verify},
     oci::Digest,
 };
-use futures_util::{StreamExt, stream};
 use parking_lot::{Mutex, MutexGuard};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// Number of blobs that are read from one view.
-const PAGE: usize = 200;
-/// Number of blobs that are checked in parallel.
-const LOOKS: usize = 8;
 /// Maximum number of differences in a report; further ones are only counted.
 const DIFFERENCES_MAX: usize = 1_000;
 /// Number of blobs that cannot be checked after which the run ends: the store itself seems to fail.
@@ -55,6 +53,8 @@ struct Run {
     store: Arc<dyn BlobStore>,
     backups: Option<Arc<dyn Backups>>,
     seen: Mutex<Verification>,
+    /// Paces and counts the bytes that are read; `None` unless the blobs are hashed.
+    rate: Mutex<Option<Arc<Rate>>>,
     /// True if no cluster uses the metadata. The store may then have further objects.
     is_copy: bool,
     /// The blobs that differ in such a copy.
@@ -68,7 +68,15 @@ impl Verifier {
         backups: Option<Arc<dyn Backups>>,
         lifecycle: Lifecycle,
     ) -> Self {
-        let run = Run { metadata, store, backups, seen: Mutex::default(), is_copy: false, lost: Mutex::default() };
+        let run = Run {
+            metadata,
+            store,
+            backups,
+            seen: Mutex::default(),
+            rate: Mutex::default(),
+            is_copy: false,
+            lost: Mutex::default(),
+        };
         Self { run: Arc::new(run), lifecycle }
     }
 
@@ -79,7 +87,7 @@ impl Verifier {
 
     /// Progress of the current verification, or result of the last one.
     pub(crate) fn look(&self) -> Verification {
-        self.run.seen().clone()
+        self.run.progress()
     }
 
     /// Starts a verification, unless one is running. It ends by itself, or when the node drains.
@@ -94,12 +102,13 @@ impl Verifier {
         }
         let id = format!("{:016x}", rand::random::<u64>());
         *seen = Verification { run: id, running: true, hash, phase: "metadata".to_owned(), ..Verification::default() };
+        let rate = hash.then(|| Arc::new(Rate::new(verify.rate)));
+        self.run.rate.lock().clone_from(&rate);
         let begun = seen.clone();
         drop(seen);
         let (run, draining) = (self.run.clone(), self.lifecycle.draining().clone());
         self.lifecycle.spawn(async move {
-            let rate = verify.hash.then(|| Rate::new(verify.rate));
-            let ended = draining.run_until_cancelled(run.all(rate.as_ref(), &draining)).await;
+            let ended = draining.run_until_cancelled(run.all(rate.as_deref(), &draining)).await;
             let error = match ended {
                 Some(Ok(())) => None,
                 Some(Err(error)) => Some(format!("{error:#}")),
@@ -120,22 +129,29 @@ pub(crate) async fn find_lost_blobs(
     progress: &Progress,
 ) -> (Verification, BTreeSet<Digest>) {
     let seen = Mutex::new(Verification { hash, ..Verification::default() });
-    let run = Run { metadata, store, backups: None, seen, is_copy: true, lost: Mutex::default() };
-    let rate = hash.then(|| Rate::new(None));
+    let rate = hash.then(|| Arc::new(Rate::new(None)));
+    let run = Run {
+        metadata,
+        store,
+        backups: None,
+        seen,
+        rate: Mutex::new(rate.clone()),
+        is_copy: true,
+        lost: Mutex::default(),
+    };
     let stop = CancellationToken::new();
     let show = async {
         loop {
-            let seen = run.seen().clone();
-            progress.verification(&seen);
+            progress.verification(&run.progress());
             sleep(SHOWN_EVERY).await;
         }
     };
     let result = tokio::select! {
-        result = run.all(rate.as_ref(), &stop) => result,
+        result = run.all(rate.as_deref(), &stop) => result,
         never = show => never,
     };
     run.end(result.err().map(|error| format!("{error:#}")));
-    (run.seen.into_inner(), run.lost.into_inner())
+    (run.progress(), run.lost.into_inner())
 }
 
 /// Tables that fail once the node drains: a scan on a blocking thread cannot be cancelled in any other way.
@@ -168,6 +184,17 @@ impl Tables for Until<'_> {
 impl Run {
     fn seen(&self) -> MutexGuard<'_, Verification> {
         self.seen.lock()
+    }
+
+    fn progress(&self) -> Verification {
+        let seen = self.seen();
+        Verification { bytes: self.rate.lock().as_ref().map_or(0, |rate| rate.paid()), ..seen.clone() }
+    }
+
+    /// With a rate, it hashes the blobs.
+    fn scan<'a>(&'a self, store: &Arc<dyn BlobStore>, rate: Option<&'a Rate>) -> Scan<'a> {
+        let scan = Scan::new(&*self.metadata, store.clone(), rate.map_or(Depth::Length, Depth::Content));
+        if self.is_copy { scan.without_new_checksums() } else { scan }
     }
 
     fn differs(&self, difference: String) {
@@ -226,31 +253,26 @@ impl Run {
     /// S1: the store has all segments of every blob with their recorded lengths and, if they are read, with the digest of the
     /// blob. Returns the blobs that could not be checked, with the reasons.
     async fn blobs(&self, rate: Option<&Rate>) -> anyhow::Result<Vec<String>> {
-        let (mut after, mut unreadable): (Option<Digest>, _) = (None, Vec::new());
-        loop {
-            let page = self.metadata.view()?.blobs(after.as_ref(), PAGE)?;
-            let Some((last, _)) = page.last() else { return Ok(unreadable) };
-            after = Some(*last);
-            let mut doubtful = Vec::new();
-            let mut looks = stream::iter(page)
-                .map(|(digest, blob)| async move { (digest, self.blob(&digest, &blob, rate).await) })
-                .buffer_unordered(LOOKS);
-            while let Some((digest, look)) = looks.next().await {
-                self.seen().blobs += 1;
-                if !matches!(look, Ok(None)) {
-                    doubtful.push(digest);
-                }
-            }
-            drop(looks);
-            self.look_again(&doubtful, rate, &mut unreadable).await?;
+        let scan = self.scan(&self.store, rate);
+        let mut scope = AllBlobs::default();
+        let mut unreadable = Vec::new();
+        while let Some(page) = scope.next_page(&*self.metadata)? {
+            let count = page.blobs.len() as u64 + page.suspects;
+            let doubtful = Vec::from_iter(scan.run(page.blobs).await.into_iter().map(|finding| finding.item.0));
+            self.seen().blobs += count;
+            self.seen().suspects += page.suspects;
+
+            self.look_again(&scan, &doubtful, &mut unreadable).await?;
+            self.seen().new_checksums += scan.take_renewed();
         }
+        Ok(unreadable)
     }
 
     /// Checks blobs a second time. Reports those that still differ, and adds those that cannot be checked to `unreadable`.
     async fn look_again(
         &self,
+        scan: &Scan<'_>,
         doubtful: &[Digest],
-        rate: Option<&Rate>,
         unreadable: &mut Vec<String>,
     ) -> anyhow::Result<()> {
         if doubtful.is_empty() {
@@ -260,10 +282,14 @@ impl Run {
         self.metadata.catch_up().await?;
         for digest in doubtful {
             let Some(blob) = self.metadata.view()?.blob_anywhere(digest)? else { continue };
-            match self.blob(digest, &blob, rate).await {
+            if blob.suspect {
+                self.seen().suspects += 1;
+                continue;
+            }
+            match scan.check_blob(*digest, &blob).await {
                 Ok(None) => {}
-                Ok(Some(difference)) => {
-                    self.differs(difference);
+                Ok(Some(defect)) => {
+                    self.differs(format!("S1: {digest}: {defect}"));
                     if self.is_copy {
                         self.lost.lock().insert(*digest);
                     } else {
@@ -291,62 +317,6 @@ impl Run {
         Ok(())
     }
 
-    /// Difference between a blob and its objects in the store, if any.
-    async fn blob(&self, digest: &Digest, blob: &Blob, rate: Option<&Rate>) -> anyhow::Result<Option<String>> {
-        if blob.suspect {
-            self.seen().suspects += 1;
-            return Ok(None);
-        }
-        self.blob_in(&self.store, digest, blob, rate).await
-    }
-
-    async fn blob_in(
-        &self,
-        store: &Arc<dyn BlobStore>,
-        digest: &Digest,
-        blob: &Blob,
-        rate: Option<&Rate>,
-    ) -> anyhow::Result<Option<String>> {
-        let view = self.metadata.view()?;
-        let segments = view.segments(&blob.segment_list, blob.segments)?;
-        let mut pass = Pass::new(store.clone(), (digest, blob), &segments)?;
-        drop(view);
-        if segments.len() != blob.segments as usize {
-            return Ok(Some(format!("S1: {digest} has lost its segment list")));
-        }
-        for segment in segments {
-            let key: Key = segment.key.parse().with_context(|| format!("invalid key {} of {digest}", segment.key))?;
-            match store.length(&key).await.with_context(|| format!("cannot get the length of {key}"))? {
-                None => return Ok(Some(format!("S1: {digest}: object {key} is missing"))),
-                Some(length) if length != segment.length => {
-                    return Ok(Some(format!("S1: {digest}: object {key} has {length} bytes, not {}", segment.length)));
-                }
-                Some(_) => {}
-            }
-        }
-        let Some(rate) = rate else { return Ok(None) };
-        loop {
-            match pass.next().await.context("cannot read it")? {
-                Step::Read(length) => {
-                    self.seen().bytes += length;
-                    rate.pay(length).await;
-                }
-                Step::End => break,
-                Step::Damaged => {
-                    return Ok(Some(format!("S1: {digest}: the store lists its objects, but cannot read them")));
-                }
-            }
-        }
-        let (actual, renewal) = pass.finish();
-        if actual != *digest {
-            return Ok(Some(format!("S1: {digest}: its bytes have the digest {actual}")));
-        }
-        if !self.is_copy && renewal.store(&*self.metadata).await.context("cannot store its new checksums")? {
-            self.seen().new_checksums += 1;
-        }
-        Ok(None)
-    }
-
     /// S5: every object in the store under this cluster's prefixes is recorded, or its session bucket is still to be swept.
     async fn store(&self) -> anyhow::Result<()> {
         let places = self.metadata.view()?.places()?;
@@ -358,14 +328,14 @@ impl Run {
     }
 
     async fn place(&self, prefix: &str) -> anyhow::Result<()> {
-        let mut after = None;
+        let mut after: Option<String> = None;
         loop {
-            let page =
-                self.store.list(prefix, after.as_deref()).await.context("cannot list the objects in the store")?;
-            let keys: Vec<String> = page.objects.into_iter().map(|object| object.key).collect();
-            after = keys.last().cloned();
+            let page = Page::compare(self.metadata.view()?, &*self.store, prefix, after.as_deref()).await?;
+            self.seen().keys += page.listed as u64;
+            let keys = page.unrecorded.iter().map(Key::to_string).chain(page.invalid).collect();
             self.listed(keys, unrecorded, |key| async move { self.is_there(&key).await }).await?;
-            if !page.more || after.is_none() {
+            after = page.end;
+            if after.is_none() {
                 break;
             }
         }
@@ -374,6 +344,7 @@ impl Run {
             Ok(uploads.into_iter().map(|upload| upload.key.to_string()).collect())
         };
         let begun = uploads().await?;
+        self.seen().keys += begun.len() as u64;
         self.listed(begun, left_over, |key| async move { Ok(uploads().await?.contains(&key)) }).await
     }
 
@@ -382,7 +353,6 @@ impl Run {
     where
         F: Future<Output = anyhow::Result<bool>>,
     {
-        self.seen().keys += keys.len() as u64;
         let view = self.metadata.view()?;
         let mut doubtful = Vec::new();
         for key in keys {

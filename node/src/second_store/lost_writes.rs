@@ -1,29 +1,28 @@
 //! Looks for objects that the primary store has acknowledged and then lost, for example in a power cut.
 //!
 //! A comparison starts at any of the [`Signs`]. A store loses its newest writes first, so it begins with the objects that the end
-//! of the log names. These are read, because a store can keep the name of an object without its data. A listing then covers all
-//! older ones. The healer copies damaged objects back from the secondary, or marks their blobs as suspect.
+//! of the log names, and reads their last bytes. If that finds damage, it reads them completely and continues with older ones. A
+//! listing then covers the whole store. The healer copies damaged objects back from the secondary, or marks their blobs as suspect.
+//!
+//! An object that cannot be read, for example in a cold storage class, is tried again by itself: listings cost money.
 //!
 //! This also runs without a secondary. Nothing is remembered across a crash: the next leader compares again.
-//!
-//! The search reads the last byte of the newest objects at risk. If that finds damage, it reads them completely and
-//! continues with older ones. It then lists the whole store.
 
 use super::{SecondaryStore, copier::named_objects, repair::Results};
 use crate::{
     backup::{log::index, read},
-    storage::repair::{
-        comparison::Comparison,
-        run_all,
-        transfer::{COPIES, key_of},
+    integrity::{
+        listing::Comparison,
+        scan::{Depth, Scan},
+        transfer::key_of,
     },
 };
 use async_trait::async_trait;
+use flotilla_base::rate::Rate;
 use flotilla_base::workers::{Report, Scope, Worker};
 use flotilla_blobstore::Key;
 use flotilla_metadata::MetadataStore as _;
 use flotilla_proto::wire::metadata::Segment;
-use futures_util::TryStreamExt as _;
 use std::{
     collections::{HashSet, VecDeque},
     sync::{Arc, atomic::Ordering},
@@ -69,14 +68,6 @@ impl Signs {
     }
 }
 
-/// The part of a recent object that is read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Depth {
-    /// Its last byte, which was written last. This is cheap enough for every election.
-    LastByte,
-    Whole,
-}
-
 /// The objects that the end of the log names.
 #[derive(Default)]
 struct Recent {
@@ -86,17 +77,19 @@ struct Recent {
     trusted: HashSet<String>,
 }
 
-pub(crate) struct FindLosses {
+pub(crate) struct FindLostWrites {
     node: Arc<SecondaryStore>,
     /// The signs that earlier comparisons have dealt with.
     handled: Signs,
+    /// The objects that these comparisons could not check.
+    unchecked: Vec<Key>,
 }
 
-impl FindLosses {
+impl FindLostWrites {
     pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 
     pub(crate) fn new(node: Arc<SecondaryStore>) -> Self {
-        Self { node, handled: Signs::default() }
+        Self { node, handled: Signs::default(), unchecked: Vec::new() }
     }
 
     fn signs(&self) -> anyhow::Result<Signs> {
@@ -111,28 +104,42 @@ impl FindLosses {
     }
 
     /// Returns the number of blobs that it has marked as suspect.
-    async fn compare(&self, signs: Signs) -> anyhow::Result<u64> {
+    async fn search(&self, signs: Signs, results: &mut Results) -> anyhow::Result<u64> {
+        self.heal(self.unchecked.clone(), results).await;
+        let mut marked = self.node.healer.record_losses(&mut results.losses).await?;
+        if !signs.calls_for_comparison(self.handled) {
+            return Ok(marked);
+        }
+
+        marked += self.compare(signs, results).await?;
+        let store = self.node.stores.current().describe();
+        if self.node.is_repairing.load(Ordering::Relaxed) {
+            warn!("{store} has lost objects; {marked} more blobs must be pushed again");
+        } else if results.failure.is_none() {
+            debug!("{store} has all objects");
+        }
+        Ok(marked)
+    }
+
+    async fn compare(&self, signs: Signs, results: &mut Results) -> anyhow::Result<u64> {
         let node = &*self.node;
         node.raft.catch_up().await?;
         let recent = self.recent_objects(signs.trusted_term(self.handled)).await?;
-        let mut results = Results::default();
 
-        let mut marked = self.read_recent(&recent.at_risk, Depth::LastByte, &mut results).await?;
+        let mut marked = self.read_recent(&recent.at_risk, Depth::LastByte, results).await?;
         if marked > 0 || self.signs()?.shows_damage_since(self.handled) {
-            marked += self.read_recent(&recent.at_risk, Depth::Whole, &mut results).await?;
+            marked += self.read_recent(&recent.at_risk, Depth::Content(&Rate::new(None)), results).await?;
         }
 
         let mut comparison = Comparison::new(&node.raft.view()?)?;
         while let Some(page) = comparison.page(node.raft.view()?, &*node.stores.primary()).await? {
             let missing = page.missing.iter().map(|object| &object.segment);
             let at_risk = missing.filter(|segment| !recent.trusted.contains(&segment.key));
-            self.heal(at_risk.map(key_of).collect::<anyhow::Result<_>>()?, &mut results).await;
+            self.heal(at_risk.map(key_of).collect::<anyhow::Result<_>>()?, results).await;
             node.healer.record_if_many(&mut results.losses).await?;
             comparison.pass(page);
         }
-        marked += node.healer.record_losses(&mut results.losses).await?;
-
-        results.failure.map_or(Ok(marked), Err)
+        Ok(marked + node.healer.record_losses(&mut results.losses).await?)
     }
 
     /// Reads the end of the log. The objects of `trusted_term` are not at risk, and so cannot crowd out those that are.
@@ -141,6 +148,7 @@ impl FindLosses {
         let last = raft.applied_index();
         let mut position = last.saturating_sub(RECENT_ENTRIES);
         let mut newest_first = VecDeque::new();
+        let mut recent = Recent::default();
 
         while position < last {
             let entries = raft.committed_after(position).await?;
@@ -152,30 +160,30 @@ impl FindLosses {
                 let is_trusted = entry.log_id.is_some_and(|id| Some(id.term) == trusted_term);
                 for command in read::operations(&entry).into_iter().filter_map(|operation| operation.command?.kind) {
                     for segment in named_objects(command, &view)? {
-                        newest_first.push_front((segment.key, is_trusted));
+                        if is_trusted {
+                            recent.trusted.insert(segment.key);
+                        } else {
+                            newest_first.push_front(segment.key);
+                        }
                     }
                 }
             }
             newest_first.truncate(RECENT_OBJECTS_MAX);
         }
 
-        let mut recent = Recent::default();
-        for (key, is_trusted) in newest_first {
-            if is_trusted {
-                recent.trusted.insert(key);
-            } else if let Some(object) = self.node.healer.live_object(&key)? {
-                recent.at_risk.push(object.segment);
-            }
+        for key in &newest_first {
+            recent.at_risk.extend(self.node.healer.live_object(key)?.map(|object| object.segment));
         }
         Ok(recent)
     }
 
     /// Reads the `recent` objects until a whole batch is intact. Returns the number of blobs that it has marked as suspect.
-    async fn read_recent(&self, recent: &[Segment], depth: Depth, results: &mut Results) -> anyhow::Result<u64> {
+    async fn read_recent(&self, recent: &[Segment], depth: Depth<'_>, results: &mut Results) -> anyhow::Result<u64> {
+        let scan = Scan::new(&*self.node.raft, self.node.stores.current().clone(), depth);
         let mut marked = 0;
         for batch in recent.chunks(BATCH) {
-            let selections = batch.iter().map(|segment| self.select(segment, depth)).collect();
-            let doubtful = run_all(COPIES, selections).await?.into_iter().flatten().collect();
+            let findings = scan.run(batch.to_vec()).await;
+            let doubtful = findings.iter().map(|finding| key_of(&finding.item)).collect::<anyhow::Result<_>>()?;
             let has_damage = self.heal(doubtful, results).await;
 
             // Clients should learn of these blobs at once, and not after the listing.
@@ -185,19 +193,6 @@ impl FindLosses {
             }
         }
         Ok(marked)
-    }
-
-    /// The key of an object, if the healer has to read all of it.
-    async fn select(&self, segment: &Segment, depth: Depth) -> anyhow::Result<Option<Key>> {
-        let key = key_of(segment)?;
-        if depth == Depth::Whole {
-            return Ok(Some(key));
-        }
-
-        let last_byte = segment.length.saturating_sub(1)..segment.length;
-        let read = async { self.node.stores.current().read(&key, last_byte).await?.try_collect::<Vec<_>>().await };
-        let has_last_byte = read.await.is_ok_and(|pieces| !pieces.is_empty());
-        Ok((!has_last_byte).then_some(key))
     }
 
     /// Gives objects to the healer. Returns true if one of them was damaged.
@@ -213,7 +208,7 @@ impl FindLosses {
 }
 
 #[async_trait]
-impl Worker for FindLosses {
+impl Worker for FindLostWrites {
     const NAME: &'static str = "store_comparison";
     const SCOPE: Scope = Scope::EveryNode;
 
@@ -226,25 +221,19 @@ impl Worker for FindLosses {
 
         let mut signs = self.signs()?;
         let repairs_before = node.stores.repairs().get();
-        let mut marked = 0;
-        if signs.calls_for_comparison(self.handled) {
-            let Some(result) = stop.run_until_cancelled(self.compare(signs)).await else {
-                return Ok(Report::default());
-            };
-            marked = result?;
-
-            let store = node.stores.current().describe();
-            match node.is_repairing.load(Ordering::Relaxed) {
-                true => warn!("{store} has lost objects; {marked} more blobs must be pushed again"),
-                false => debug!("{store} has all objects"),
-            }
-        }
+        let mut results = Results::default();
+        let Some(marked) = stop.run_until_cancelled(self.search(signs, &mut results)).await.transpose()? else {
+            return Ok(Report::default());
+        };
 
         // Its own repairs must not start the next comparison: in a store that denies all reads, that would never end.
         signs.damage += node.stores.repairs().get() - repairs_before;
-        self.handled = signs;
-        node.is_repairing.store(false, Ordering::Relaxed);
-        Ok(Report { done: marked, more: false })
+        if let Some(failed) = results.take_failed() {
+            self.handled = signs;
+            self.unchecked = failed;
+            node.is_repairing.store(false, Ordering::Relaxed);
+        }
+        results.failure.map_or(Ok(Report { done: marked, more: false }), Err)
     }
 }
 

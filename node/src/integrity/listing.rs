@@ -1,7 +1,7 @@
 //! Compares the objects that a state records with the listing of a store, one page at a time.
 
 use super::transfer::key_of;
-use crate::storage::integrity::diagnose;
+use crate::storage::diagnosis::diagnose;
 use anyhow::Context as _;
 use flotilla_blobstore::{BlobStore, Error, Key};
 use flotilla_metadata::{View, query::LiveObject};
@@ -20,6 +20,10 @@ pub(crate) struct Page {
     pub(crate) missing: Vec<LiveObject>,
     /// Objects of the store that the state does not record.
     pub(crate) unrecorded: Vec<Key>,
+    /// Names in the store that are no object keys.
+    pub(super) invalid: Vec<String>,
+    /// Number of objects that the store has.
+    pub(super) listed: usize,
     /// Last key of the range; `None` at the end of a prefix.
     pub(crate) end: Option<String>,
     /// Number of objects that the store should have.
@@ -52,6 +56,8 @@ impl Page {
             expected: live.len(),
             expected_bytes: live.iter().map(|object| object.segment.length).sum(),
             missing: live.into_iter().filter(is_missing).collect(),
+            listed: listed.keys().filter(|key| is_within(key)).count(),
+            invalid: unrecorded.clone().filter(|key| key.parse::<Key>().is_err()).cloned().collect(),
             unrecorded: unrecorded.filter_map(|key| key.parse().ok()).collect(),
             end,
         })

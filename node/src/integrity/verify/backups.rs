@@ -1,16 +1,18 @@
 //! The last phases of a verification: the archives in both stores, and the blobs in the second store. Damage is reported as a
 //! difference, and repaired.
 
-use super::{LOOKS, PAGE, Run};
-use crate::storage::repair::transfer::Copied;
+use super::Run;
+use crate::integrity::{
+    scan::{AllBlobs, Scan},
+    transfer::Copied,
+};
 use anyhow::Context as _;
 use async_trait::async_trait;
 use flotilla_base::rate::Rate;
 use flotilla_blobstore::BlobStore;
 use flotilla_metadata::query::Blob;
 use flotilla_proto::{oci::Digest, wire::metadata::Segment};
-use futures_util::{StreamExt as _, stream};
-use std::{future::ready, sync::Arc};
+use std::sync::Arc;
 
 /// The archives and the second store of a running cluster.
 #[async_trait]
@@ -55,41 +57,34 @@ impl Run {
         second: &Arc<dyn BlobStore>,
         rate: Option<&Rate>,
     ) -> anyhow::Result<()> {
-        let mut after: Option<Digest> = None;
-        loop {
-            let mut page = self.metadata.view()?.blobs(after.as_ref(), PAGE)?;
-            let Some((last, _)) = page.last() else { return Ok(()) };
-            after = Some(*last);
-            page.retain(|(_, blob)| !blob.suspect);
-
-            let keep_if_doubtful = |(digest, blob): (Digest, Blob)| async move {
-                let is_intact = matches!(self.blob_in(second, &digest, &blob, rate).await, Ok(None));
-                (!is_intact).then_some((digest, blob))
-            };
-            let looks = stream::iter(page).map(keep_if_doubtful).buffer_unordered(LOOKS);
-            let doubtful: Vec<(Digest, Blob)> = looks.filter_map(ready).collect().await;
-            if doubtful.is_empty() {
+        let scan = self.scan(second, rate).without_new_checksums();
+        let mut scope = AllBlobs::default();
+        while let Some(page) = scope.next_page(&*self.metadata)? {
+            let findings = scan.run(page.blobs).await;
+            if findings.is_empty() {
                 continue;
             }
 
             // They may have been pushed a moment ago.
             backups.wait_for_copy().await?;
-            for (digest, blob) in doubtful {
-                self.repair_copy(backups, second, digest, blob, rate).await.with_context(|| digest.to_string())?;
+            for finding in findings {
+                let (digest, blob) = finding.item;
+                self.repair_copy(backups, &scan, digest, blob, rate).await.with_context(|| digest.to_string())?;
             }
         }
+        Ok(())
     }
 
     /// Checks the copy of a blob again, and replaces it if it is still missing or damaged.
     async fn repair_copy(
         &self,
         backups: &dyn Backups,
-        second: &Arc<dyn BlobStore>,
+        scan: &Scan<'_>,
         digest: Digest,
         blob: Blob,
         rate: Option<&Rate>,
     ) -> anyhow::Result<()> {
-        let result = self.blob_in(second, &digest, &blob, rate).await;
+        let result = scan.check_blob(digest, &blob).await;
 
         // It may have been deleted, merged or pushed again in the meantime. Then not even an error counts.
         let segments = {
@@ -101,8 +96,8 @@ impl Run {
             view.segments(&blob.segment_list, blob.segments)?
         };
 
-        let Some(difference) = result? else { return Ok(()) };
-        self.differs(format!("second store: {difference}; copying it again"));
+        let Some(defect) = result? else { return Ok(()) };
+        self.differs(format!("second store: S1: {digest}: {defect}; copying it again"));
         let unlimited = Rate::new(None);
         if backups.copy_again(&segments, rate.unwrap_or(&unlimited)).await? == Copied::SourceLost {
             self.heal_or_mark(digest, blob).await?;

@@ -1,8 +1,8 @@
 //! Gives suspect blobs to the healer again. A store may have their objects back, for example after the bucket was restored, or a
 //! lost one has returned. Then they need not be pushed again.
 
-use super::Setup;
-use crate::storage::repair::{run_all, transfer::COPIES};
+use super::{Healer, run_all, transfer::COPIES};
+use crate::gc::Setup;
 use async_trait::async_trait;
 use flotilla_base::{
     rate::Rate,
@@ -15,13 +15,15 @@ use tokio::{task::spawn_blocking, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
+/// Time between two passes.
+pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 /// Time between two scans of the blobs while some are suspect.
 pub(super) const SCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// Number of blobs in one pass. Only the suspect ones are read from the store.
 const PAGE: usize = 10_000;
 const BYTES_PER_SECOND: u64 = 32 << 20;
 
-pub(super) struct Heal {
+pub(super) struct RecheckSuspects {
     setup: Setup,
     rate: Rate,
     /// Last blob that was checked, while a scan is under way.
@@ -31,7 +33,7 @@ pub(super) struct Heal {
     scanned_copy: Option<u64>,
 }
 
-impl Heal {
+impl RecheckSuspects {
     pub(super) fn new(setup: Setup) -> Self {
         Self {
             setup,
@@ -44,7 +46,7 @@ impl Heal {
 
     /// Returns 1 if the blob is no longer suspect.
     async fn heal(&self, digest: Digest, blob: Blob) -> anyhow::Result<u64> {
-        match self.setup.healer().heal_blob(digest, &blob, &self.rate).await {
+        match Healer::of(&self.setup).heal_blob(digest, &blob, &self.rate).await {
             Ok(true) => {
                 info!({ oci.digest = %digest }, "a suspect blob is intact again");
                 let clear = wire::ClearSuspect { digest: digest.to_bytes().into(), segment_list: blob.segment_list };
@@ -60,7 +62,7 @@ impl Heal {
 }
 
 #[async_trait]
-impl Worker for Heal {
+impl Worker for RecheckSuspects {
     const NAME: &'static str = "gc_heal";
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {

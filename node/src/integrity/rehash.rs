@@ -3,8 +3,13 @@
 //! The position is lost when the process ends. Each start begins at a random digest, so that restarts do not always skip the same
 //! blobs. Adopted blobs come first: nothing has hashed them yet.
 
-use super::{STEP, Setup, reading::Reading};
+use super::{
+    Healer,
+    scan::{Depth, Scan},
+};
+use crate::gc::{STEP, Setup};
 use async_trait::async_trait;
+use flotilla_base::rate::Rate;
 use flotilla_base::{
     config,
     workers::{Report, Worker},
@@ -16,6 +21,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
+/// Pause after all blobs have been read.
+pub(super) const INTERVAL: Duration = Duration::from_secs(60);
 /// Time between the two reads of a blob that seems damaged.
 const APART: Duration = Duration::from_secs(60);
 
@@ -26,7 +33,9 @@ const PER_BLOB: u64 = 64 << 10;
 
 pub(super) struct Rehash {
     setup: Setup,
-    reading: Reading,
+    /// `gc.rehash`
+    pace: config::Rehash,
+    rate: Rate,
     after: Option<Digest>,
     /// The last pass of the adoption that was seen, and the position in the search for blobs without checksums, while that lasts.
     unproven: (u64, Option<Option<Digest>>),
@@ -35,20 +44,20 @@ pub(super) struct Rehash {
 }
 
 impl Rehash {
-    pub(super) fn new(setup: Setup) -> Self {
-        let bytes_per_second = match setup.rehash {
+    pub(super) fn new(setup: Setup, pace: config::Rehash) -> Self {
+        let bytes_per_second = match pace {
             config::Rehash::Rate(rate) => rate,
             config::Rehash::Within(_) | config::Rehash::Off => READING,
         };
-        let reading = Reading::new(setup.clone(), bytes_per_second);
+        let rate = Rate::new(Some(bytes_per_second));
         let mut anywhere = Hasher::new(Algorithm::Sha256);
         anywhere.update(&rand::random::<[u8; 16]>());
-        Self { setup, reading, after: Some(anywhere.finish()), unproven: (0, None), next: Instant::now() }
+        Self { setup, pace, rate, after: Some(anywhere.finish()), unproven: (0, None), next: Instant::now() }
     }
 
     /// Time at which the next blob is due after one of `bytes` bytes, so that all blobs are read within the configured time.
     fn next(&self, bytes: u64) -> anyhow::Result<Instant> {
-        let config::Rehash::Within(time) = self.setup.rehash else { return Ok(Instant::now()) };
+        let config::Rehash::Within(time) = self.pace else { return Ok(Instant::now()) };
         let cluster = self.setup.metadata.view()?.cluster()?;
         // `PER_BLOB` stands for the cost of the requests, so that many small blobs are spread over the time, too.
         let share = (bytes + PER_BLOB) as f64 / (cluster.blob_bytes + cluster.blobs * PER_BLOB).max(1) as f64;
@@ -76,8 +85,10 @@ impl Rehash {
     }
 
     /// True if a blob is damaged. False if it was deleted, pushed again or marked as suspect in the meantime.
-    async fn is_damaged(&mut self, digest: &Digest, blob: &Blob, stop: &CancellationToken) -> anyhow::Result<bool> {
-        if self.reading.reads_well(digest, blob, stop).await? != Some(false) {
+    async fn is_damaged(&self, digest: &Digest, blob: &Blob, stop: &CancellationToken) -> anyhow::Result<bool> {
+        let scan = Scan::new(&*self.setup.metadata, self.setup.blobs.clone(), Depth::Content(&self.rate));
+        let defect = stop.run_until_cancelled(scan.check_blob(*digest, blob)).await.transpose()?.flatten();
+        if defect.is_none() {
             return Ok(false);
         }
         let now = self.setup.metadata.view()?.blob_anywhere(digest)?;
@@ -85,7 +96,7 @@ impl Rehash {
     }
 
     async fn mark(&self, digest: &Digest, blob: Blob) -> anyhow::Result<u64> {
-        let marked = self.setup.healer().heal_or_mark(*digest, blob).await?.into();
+        let marked = Healer::of(&self.setup).heal_or_mark(*digest, blob).await?.into();
         self.setup.metrics.suspects.inc_by(marked);
         Ok(marked)
     }
@@ -114,7 +125,7 @@ impl Worker for Rehash {
         let Some((digest, blob)) = next else { return Ok(Report::default()) };
         self.next = self.next(blob.size)?;
         let more = !stop.is_cancelled();
-        if blob.suspect || !self.reading.pace.wait(stop).await {
+        if blob.suspect {
             return Ok(Report { done: 0, more });
         }
         let damaged = match self.is_damaged(&digest, &blob, stop).await {

@@ -1,6 +1,6 @@
-use super::{
+use crate::integrity::{
     Healer,
-    comparison::{Comparison, sample_refusal},
+    listing::{Comparison, sample_refusal},
     transfer::{Copied, copy, is_intact, key_of, replace},
 };
 use crate::{

@@ -6,17 +6,21 @@
 //! `gc.scrub` objects per minute: a million in 17 hours by default.
 
 use super::{
+    Healer,
+    listing::Page,
+    scan::{Depth, Scan},
+};
+use crate::gc::{
     STEP, STEP_LIMIT, Setup, collects, ok_or_keep,
     sweep::{self, delete_strays},
 };
-use crate::storage::repair::comparison::Page;
 use anyhow::Context;
 use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_base::workers::{Report, Worker};
 use flotilla_blobstore::Key;
 use flotilla_metadata::View;
-use flotilla_proto::{metadata::OLD_TREE, wire::metadata as wire};
+use flotilla_proto::metadata::OLD_TREE;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -78,9 +82,12 @@ impl Scrub {
             end = if room == 0 { self.after.clone() } else { Some(page.missing[room - 1].segment.key.clone()) };
             count = room;
         }
-        for object in page.missing.into_iter().take(room) {
-            if ok_or_keep(self.is_missing(&object.segment).await, failure) == Some(true) {
-                self.missed.entry(object.segment.key).or_insert_with(Instant::now);
+        let unlisted = page.missing.into_iter().take(room).map(|object| object.segment).collect();
+        let findings = self.scan().run(unlisted).await;
+        for finding in findings {
+            if ok_or_keep(finding.defect, failure).is_some() {
+                self.setup.metrics.missing.inc();
+                self.missed.entry(finding.item.key).or_insert_with(Instant::now);
             }
         }
 
@@ -131,14 +138,8 @@ impl Scrub {
         failure.map_or(Ok(()), Err)
     }
 
-    /// True if the store lacks an object or has it with a different length. An error, also one about a missing bucket, does not
-    /// count as missing.
-    async fn is_missing(&self, object: &wire::Segment) -> anyhow::Result<bool> {
-        let key: Key = object.key.parse().context("invalid object key in the metadata")?;
-        let found = self.setup.blobs.length(&key).await.with_context(|| format!("cannot get the length of {key}"))?;
-        let missing = found != Some(object.length);
-        self.setup.metrics.missing.inc_by(u64::from(missing));
-        Ok(missing)
+    fn scan(&self) -> Scan<'_> {
+        Scan::new(&*self.setup.metadata, self.setup.blobs.clone(), Depth::Length)
     }
 
     /// Checks objects again that were missing at least [`APART`] ago, and marks the blobs of those that still are.
@@ -166,7 +167,7 @@ impl Scrub {
         if lost.is_empty() {
             return Ok(0);
         }
-        let marked = self.setup.healer().record_losses(&mut lost.values().cloned().collect()).await?;
+        let marked = Healer::of(&self.setup).record_losses(&mut lost.values().cloned().collect()).await?;
         self.setup.metrics.suspects.inc_by(marked);
         self.missed.retain(|key, _| !lost.contains_key(key));
         Ok(marked)
@@ -174,9 +175,11 @@ impl Scrub {
 
     /// Segment list of a recorded object that is missing, and cannot be repaired from the secondary store.
     async fn list_of_lost(&self, key: &str) -> anyhow::Result<Option<Bytes>> {
-        let healer = self.setup.healer();
+        let healer = Healer::of(&self.setup);
         let Some(object) = healer.live_object(key)? else { return Ok(None) };
-        let is_lost = self.is_missing(&object.segment).await? && !healer.heal_object(&object.segment).await?;
+        let is_missing = self.scan().check_object(&object.segment).await?.is_some();
+        self.setup.metrics.missing.inc_by(is_missing.into());
+        let is_lost = is_missing && !healer.heal_object(&object.segment).await?;
         Ok(is_lost.then_some(object.list))
     }
 }

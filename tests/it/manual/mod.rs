@@ -96,7 +96,7 @@ fn every_link_resolves_and_the_contents_name_every_page() {
 
 #[test]
 fn the_references_of_messages_and_alerts_resolve() {
-    let sources = ["node/src", "client/src", "proto/src"].iter().flat_map(|folder| files(Path::new(folder), "rs"));
+    let sources = ["node", "client/src", "proto/src"].iter().flat_map(|folder| files(Path::new(folder), "rs"));
     let sources = sources.filter(|path| !path.ends_with("manual/links.rs"));
     let texts = sources.chain(files(Path::new("deploy"), "yml")).map(read);
     let released = read("tests/golden/manual-references.txt");
@@ -113,8 +113,7 @@ fn the_references_of_messages_and_alerts_resolve() {
 
 #[test]
 fn every_message_in_troubleshooting_is_in_the_source() {
-    let sources =
-        ["node/src", "node/metadata/src", "proto/src"].iter().flat_map(|folder| files(Path::new(folder), "rs"));
+    let sources = ["node", "proto/src"].iter().flat_map(|folder| files(Path::new(folder), "rs"));
     let is_test = |path: &Path| path.strip_prefix(ROOT).unwrap().with_extension("").iter().any(|part| part == "tests");
     let sources = sources.filter(|path| !is_test(path));
     let texts = sources.map(|path| read(path).split("#[cfg(test)]\nmod tests").next().unwrap().to_owned());
@@ -133,11 +132,11 @@ fn every_message_in_troubleshooting_is_in_the_source() {
 #[test]
 fn the_files_of_each_feature_exist() {
     let page = read("node/README.md");
-    let table = page.split("\n## ").find(|section| section.starts_with("Files of each feature")).unwrap();
+    let table = page.split("\n## ").find(|section| section.starts_with("Where each feature is")).unwrap();
     let rows: Vec<&str> = table.lines().filter(|line| line.starts_with("| ")).skip(1).collect();
     assert!(rows.len() > 10);
     for row in rows {
-        let folders = ["node/metadata/src/state", "node/src", "node/src", "tests/it"];
+        let folders = ["node", "node/src", "node/metadata/src/state", "tests/it"];
         for (cell, folder) in row.split('|').skip(2).zip(folders) {
             for name in cell.split('`').skip(1).step_by(2) {
                 let path = Path::new(ROOT).join(folder).join(name);

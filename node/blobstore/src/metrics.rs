@@ -1,5 +1,8 @@
 use super::rejections::{Rejection, Rejections};
-use flotilla_base::telemetry::{Counts, Tally, spans::step};
+use flotilla_base::{
+    step,
+    telemetry::{Counts, Tally},
+};
 use parking_lot::Mutex;
 use prometheus_client::{
     collector::Collector,

@@ -82,7 +82,7 @@ impl RemoteBlocks for BlockFetcher {
             headers: HeaderMap::from_iter(ticket_header(&offer.ticket).map(|value| (header::AUTHORIZATION, value))),
         };
 
-        let span = spans::step!("fetch block", offset = block.start);
+        let span = flotilla_base::step!("fetch block", offset = block.start);
         request.run().instrument(span).await.map_err(|error| blobstore::Error::Unavailable {
             context: format!("fetching a block of {}: {error}", offer.digest),
             source: None,

@@ -22,7 +22,6 @@ macro_rules! step {
         }
     };
 }
-pub use crate::step;
 
 /// True within a trace that is exported.
 pub fn is_recording() -> bool {

@@ -33,7 +33,7 @@ use flotilla_base::{
     files::tls,
     lifecycle::Lifecycle,
     problems::{Problems, kinds},
-    telemetry::spans::step,
+    step,
 };
 use flotilla_metadata::{self as metadata, Command, MetadataStore, Outcome, RequestInfo, View};
 use flotilla_proto::wire::metadata as meta;

@@ -19,7 +19,6 @@ use super::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use flotilla_base::telemetry::spans;
 use flotilla_blobstore::{
     self as blobstore,
     blobcache::{Admitted, RemoteBlocks},

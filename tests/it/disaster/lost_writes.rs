@@ -93,7 +93,8 @@ async fn a_refused_object_is_tried_again_without_another_listing_of_the_store() 
 
     bucket.set_fault(|_| None);
     wait_for("the worker to succeed", LIMIT, || async {
-        (!ctl(node, "workers").await.1.contains("InvalidObjectState")).then_some(())
+        let (_, workers) = ctl(node, "workers").await;
+        workers.lines().any(|line| line.split_whitespace().take(2).eq(["store_comparison", "idle"])).then_some(())
     })
     .await;
     assert_eq!(listings.load(Relaxed), at_first);

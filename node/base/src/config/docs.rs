@@ -66,7 +66,7 @@ pub fn manual() -> String {
          | 1 | A problem with a file or a port would prevent the node from starting. |\n\
          | 2 | The configuration is invalid. The command prints all configuration errors and nothing else. |\n\n\
          ## Common mistakes\n\n\
-         | ConfigError | Result |\n\
+         | Mistake | Result |\n\
          |---|---|\n\
          | `access.rules` contains no rules | The node logs a warning and denies all access. |\n\
          | `access` or `rules` is misspelled or incorrectly indented | The node does not start. If other access \

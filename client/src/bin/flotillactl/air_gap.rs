@@ -14,6 +14,7 @@ use flotilla_client::{
 };
 use flotilla_proto::metadata::UNKNOWN_PUSH_TIME;
 use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag, attachment, cosign};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::{
     collections::{BTreeSet, HashMap, HashSet, hash_map::Entry},
     path::{Path, PathBuf},
@@ -21,6 +22,8 @@ use std::{
 };
 
 const INVENTORY_BYTES_MAX: u64 = 256 << 20;
+/// Number of requests that `inventory` sends at the same time.
+const INVENTORY_REQUESTS: usize = 16;
 
 /// Export images with their platforms and signatures to a tar file or OCI layout
 ///
@@ -339,25 +342,35 @@ pub(crate) async fn inventory(node: &Node, Inventory { repositories }: Inventory
             output::complain(&format!("{written} does not exist, so it has no layers"));
             continue;
         };
-        let mut open = Vec::new();
-        for tag in tags {
-            open.extend(remote.resolve(&repository, &Reference::Tag(tag)).await?.map(|head| head.digest));
-        }
-        let mut seen = HashSet::new();
-        while let Some(digest) = open.pop() {
-            if !seen.insert(digest) {
-                continue;
-            }
-            let manifest = match remote.manifest(&repository, digest).await {
+        let blobs = blobs_of(&remote, &repository, tags).await?;
+        lines.extend(blobs.iter().map(|blob| format!("{repository}@{blob}")));
+    }
+    node.show(&lines, |lines| lines.iter().try_for_each(|line| output::line(line)))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The blobs of the images with these tags, and of their platforms.
+async fn blobs_of(remote: &Remote, repository: &RepositoryName, tags: Vec<Tag>) -> Result<BTreeSet<Digest>, Error> {
+    let heads = stream::iter(tags).map(async |tag| remote.resolve(repository, &Reference::Tag(tag)).await);
+    let heads: Vec<_> = heads.buffer_unordered(INVENTORY_REQUESTS).try_collect().await?;
+    let mut unread: Vec<Digest> = heads.into_iter().flatten().map(|head| head.digest).collect();
+
+    let mut seen = HashSet::new();
+    let mut blobs = BTreeSet::new();
+    while !unread.is_empty() {
+        unread.retain(|digest| seen.insert(*digest));
+        let documents = stream::iter(std::mem::take(&mut unread)).map(|digest| remote.manifest(repository, digest));
+        let mut documents = documents.buffer_unordered(INVENTORY_REQUESTS);
+        while let Some(document) = documents.next().await {
+            let manifest = match document {
                 // An index may lack platforms, and trust rules may block an image.
                 Err(Error::Missing(_)) => continue,
                 Err(Error::Registry(error)) if error.has_code("UNTRUSTED") => continue,
                 document => document?.manifest,
             };
-            open.extend(manifest.children.iter().map(|child| child.digest));
-            lines.extend(manifest.blobs.iter().map(|blob| format!("{repository}@{}", blob.digest)));
+            unread.extend(manifest.children.iter().map(|child| child.digest));
+            blobs.extend(manifest.blobs.iter().map(|blob| blob.digest));
         }
     }
-    node.show(&lines, |lines| lines.iter().try_for_each(|line| output::line(line)))?;
-    Ok(ExitCode::SUCCESS)
+    Ok(blobs)
 }

@@ -5,7 +5,7 @@ use crate::storage::diagnosis::diagnose;
 use anyhow::Context as _;
 use flotilla_blobstore::{BlobStore, Error, Key};
 use flotilla_metadata::{View, query::LiveObject};
-use flotilla_proto::metadata::OLD_TREE;
+use flotilla_proto::{metadata::OLD_TREE, oci::Digest};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::spawn_blocking;
 
@@ -90,6 +90,8 @@ pub(crate) struct Comparison {
     after: Option<String>,
     /// Size of the recorded objects up to there.
     pub(crate) passed_bytes: u64,
+    /// Their number.
+    pub(super) passed_objects: u64,
 }
 
 impl Comparison {
@@ -100,7 +102,7 @@ impl Comparison {
         if !view.objects(OLD_TREE, None, 1)?.is_empty() {
             prefixes.insert(format!("{OLD_TREE}blobs/"));
         }
-        Ok(Self { prefixes, after: None, passed_bytes: 0 })
+        Ok(Self { prefixes, after: None, passed_bytes: 0, passed_objects: 0 })
     }
 
     /// Also covers the keys under these prefixes.
@@ -136,11 +138,35 @@ impl Comparison {
     /// Moves behind a page.
     pub(crate) fn pass(&mut self, page: Page) {
         self.passed_bytes += page.expected_bytes;
+        self.passed_objects += page.expected as u64;
         self.after = page.end;
         if self.after.is_none() {
             self.prefixes.pop_first();
         }
     }
+}
+
+/// The blobs with an object that the listing of the store lacks, or has with another length. `view` returns the state for each
+/// page, and `show_progress` is called after it.
+pub(crate) async fn unlisted_blobs(
+    view: impl Fn() -> Result<View, flotilla_metadata::Error>,
+    store: &dyn BlobStore,
+    show_progress: impl Fn(&Comparison),
+) -> anyhow::Result<Vec<Digest>> {
+    let mut comparison = Comparison::new(&view()?)?;
+    let mut lists = BTreeSet::new();
+    while let Some(page) = comparison.page(view()?, store).await? {
+        lists.extend(page.missing.iter().map(|object| object.list.clone()));
+        comparison.pass(page);
+        show_progress(&comparison);
+    }
+    if lists.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let view = view()?;
+    let blobs = spawn_blocking(move || view.blobs_with_lists(&lists)).await??;
+    Ok(blobs.into_iter().map(|(digest, _)| digest).collect())
 }
 
 /// Reads one byte of some old, large objects, and describes the store's refusal if there is one. A listing also shows objects in

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | `scrub` | objects that the `listing` lacks, one page at a time | length |
 //! | `rehash` | all blobs, one at a time | content |
-//! | `verify`, and the drill of a restore | all blobs | length, or content with `--hash` |
+//! | `verify`, and the drill of a restore | blobs that the `listing` lacks; with `--hash`, all | length; with `--hash`, content |
 //! | `second_store::lost_writes` | the newest objects | last byte, and content after damage |
 //!
 //! Damage goes to the `healer`. It copies an object back from the second store (`transfer`), or marks the blob as suspect, so that

@@ -3,7 +3,10 @@
 //! A scan changes nothing in the store. An item that cannot be checked is a finding like a damaged one, and does not hold up the others. The
 //! cluster goes on meanwhile, so callers check a finding again, with a newer state, before they act on it.
 
-use super::transfer::{self, key_of};
+use super::{
+    listing::{Comparison, unlisted_blobs},
+    transfer::{self, key_of},
+};
 use crate::storage::diagnosis::diagnose;
 use anyhow::Context as _;
 use flotilla_base::rate::Rate;
@@ -14,15 +17,20 @@ use flotilla_proto::{
     wire::metadata::Segment,
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 /// Number of items that are checked at the same time.
 const CHECKS_AT_ONCE: usize = 8;
 /// Number of blobs that are read from one view.
 const BLOBS_PER_PAGE: usize = 200;
+/// Number of blobs that are asked for one by one, although the listing has them.
+const SAMPLE_BLOBS: usize = 20;
 
 /// How much of each object is read.
 #[derive(Clone, Copy)]
@@ -198,27 +206,59 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// The scope of all blobs, in pages. Each page comes from the newest state.
+/// The scope of all blobs of a store, in pages. Each page comes from the newest state.
 #[derive(Default)]
 pub(crate) struct AllBlobs {
     after: Option<Digest>,
+    is_done: bool,
 }
 
 /// A page of [`AllBlobs`].
 pub(crate) struct BlobPage {
+    /// The blobs to check. Suspect ones are left out, and so are those that a listing has shown to be there.
     pub(crate) blobs: Vec<(Digest, Blob)>,
-    /// Number of blobs that are left out, because they are known to be damaged.
+    /// Number of all blobs that the page stands for.
+    pub(crate) count: u64,
+    /// Number of the suspect ones among them.
     pub(crate) suspects: u64,
 }
 
 impl AllBlobs {
-    /// `None` at the end.
-    pub(crate) fn next_page(&mut self, metadata: &dyn MetadataStore) -> anyhow::Result<Option<BlobPage>> {
-        let blobs = metadata.view()?.blobs(self.after.as_ref(), BLOBS_PER_PAGE)?;
+    /// `None` at the end. At the depth [`Depth::Length`], one listing stands for all blobs, and `show_progress` gets the number of
+    /// objects that it has passed.
+    pub(crate) async fn next_page(
+        &mut self,
+        scan: &Scan<'_>,
+        show_progress: impl Fn(u64),
+    ) -> anyhow::Result<Option<BlobPage>> {
+        if self.is_done {
+            return Ok(None);
+        }
+        if let Depth::Length = scan.depth {
+            self.is_done = true;
+            return from_listing(scan, show_progress).await.map(Some);
+        }
+
+        let mut blobs = scan.metadata.view()?.blobs(self.after.as_ref(), BLOBS_PER_PAGE)?;
         let Some((last, _)) = blobs.last() else { return Ok(None) };
         self.after = Some(*last);
-
-        let (suspects, others): (Vec<_>, Vec<_>) = blobs.into_iter().partition(|(_, blob)| blob.suspect);
-        Ok(Some(BlobPage { blobs: others, suspects: suspects.len() as u64 }))
+        let count = blobs.len() as u64;
+        blobs.retain(|(_, blob)| !blob.suspect);
+        Ok(Some(BlobPage { suspects: count - blobs.len() as u64, count, blobs }))
     }
+}
+
+/// The blobs that the listing lacks, and a sample of the others: a store may list objects that it refuses to serve.
+async fn from_listing(scan: &Scan<'_>, show_progress: impl Fn(u64)) -> anyhow::Result<BlobPage> {
+    let cluster = scan.metadata.view()?.cluster()?;
+    let show_progress = |at: &Comparison| show_progress(at.passed_objects.min(cluster.blobs));
+    let unlisted = unlisted_blobs(|| scan.metadata.view(), &*scan.store, show_progress).await?;
+
+    let view = scan.metadata.view()?;
+    let sample = view.blobs(None, BLOBS_PER_PAGE)?.into_iter().filter(|(_, blob)| !blob.suspect);
+    let mut blobs = BTreeMap::from_iter(sample.take(SAMPLE_BLOBS));
+    for digest in unlisted {
+        blobs.extend(view.blob_anywhere(&digest)?.filter(|blob| !blob.suspect).map(|blob| (digest, blob)));
+    }
+    Ok(BlobPage { blobs: blobs.into_iter().collect(), count: cluster.blobs, suspects: cluster.suspects })
 }

@@ -256,10 +256,11 @@ impl Run {
         let scan = self.scan(&self.store, rate);
         let mut scope = AllBlobs::default();
         let mut unreadable = Vec::new();
-        while let Some(page) = scope.next_page(&*self.metadata)? {
-            let count = page.blobs.len() as u64 + page.suspects;
+        let mut count = 0;
+        while let Some(page) = scope.next_page(&scan, |passed| self.seen().blobs = passed).await? {
+            count += page.count;
             let doubtful = Vec::from_iter(scan.run(page.blobs).await.into_iter().map(|finding| finding.item.0));
-            self.seen().blobs += count;
+            self.seen().blobs = count;
             self.seen().suspects += page.suspects;
 
             self.look_again(&scan, &doubtful, &mut unreadable).await?;

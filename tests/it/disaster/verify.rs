@@ -2,6 +2,10 @@
 
 use super::*;
 use crate::accidents::archived;
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
 
 /// Changes a byte in the newest object of a folder of the archive. A listing does not show that.
 async fn damage_newest(store: &Path, folder: &str) {
@@ -107,4 +111,32 @@ async fn a_restore_passes_damage_with_the_second_store_and_remembers_the_failed_
         says(&cluster.nodes[0], "status", "the last restore drill of the first store failed").await;
     };
     tokio::join!(restore_despite("/log/", false), restore_despite("/snapshot/", true));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn verify_finds_a_missing_layer_without_a_request_for_each_blob() {
+    const IMAGES: usize = 120;
+    let bucket = Bucket::start().await;
+    let mut cluster = Cluster::builder().nodes(1).sections("gc: {scrub: 1}\n").prepare().unwrap();
+    start_with(&mut cluster, &bucket.driver(), None).await;
+    let node = &cluster.nodes[0];
+    for number in 0..IMAGES {
+        push(&node.client(), &format!("v{number}"), 2_000 + number as u64).await;
+    }
+
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counter = requests.clone();
+    bucket.set_fault(move |asked| {
+        counter.fetch_add((asked.method() == http::Method::HEAD).into(), Relaxed);
+        None
+    });
+    let (code, text) = ctl(node, "verify").await;
+    assert_eq!(code, 0, "{text}");
+    assert!(requests.load(Relaxed) < IMAGES / 2, "{requests:?} HEAD requests");
+
+    let (layer, _) = bucket.content.objects().into_iter().find(|(_, length)| *length == 2_077).unwrap();
+    bucket.content.remove(|name| name == layer);
+    let (code, text) = ctl(node, "verify").await;
+    assert!(code == 1 && text.contains("is missing"), "{text}");
+    says(node, "broken", "team/app:v77").await;
 }

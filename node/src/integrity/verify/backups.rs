@@ -59,7 +59,7 @@ impl Run {
     ) -> anyhow::Result<()> {
         let scan = self.scan(second, rate).without_new_checksums();
         let mut scope = AllBlobs::default();
-        while let Some(page) = scope.next_page(&*self.metadata)? {
+        while let Some(page) = scope.next_page(&scan, |_| ()).await? {
             let findings = scan.run(page.blobs).await;
             if findings.is_empty() {
                 continue;

@@ -7,7 +7,7 @@ use crate::{
         restore::Source,
     },
     integrity::{
-        listing::Comparison,
+        listing::{Comparison, unlisted_blobs},
         transfer::{self, COPIES},
     },
     registry::broken,
@@ -48,15 +48,11 @@ pub(super) struct Damage {
 impl Damage {
     /// Compares the state with the listing of the store.
     pub(super) async fn find(view: &View, store: &dyn BlobStore, progress: &Progress) -> anyhow::Result<Self> {
-        let mut comparison = Comparison::new(view)?;
-        let mut lists = BTreeSet::new();
-        while let Some(page) = comparison.page(view.clone(), store).await? {
-            lists.extend(page.missing.iter().map(|object| object.list.clone()));
-            comparison.pass(page);
-            progress.set("looking for the blobs", bytes_of(view, comparison.passed_bytes)?);
-        }
-        let blobs = if lists.is_empty() { Vec::new() } else { view.blobs_with_lists(&lists)? };
-        Self::of(view, blobs.into_iter().map(|(digest, _)| digest).collect())
+        let all = view.cluster()?.blob_bytes;
+        let show_progress =
+            |at: &Comparison| progress.set("looking for the blobs", Done::Bytes(at.passed_bytes.min(all), all));
+        let blobs = unlisted_blobs(|| Ok(view.clone()), store, show_progress).await?;
+        Self::of(view, blobs.into_iter().collect())
     }
 
     pub(super) fn of(view: &View, blobs: BTreeSet<Digest>) -> anyhow::Result<Self> {

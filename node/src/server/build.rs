@@ -45,7 +45,7 @@ impl Node {
 
         let blob_cache = build_blob_cache(&config, &lifecycle, metrics)?;
         let upstreams = Arc::<CurrentNames>::default();
-        let settings = Settings { blob_cache: blob_cache, ..Settings::of(&config, Some(upstreams.clone())) };
+        let settings = Settings { blob_cache, ..Settings::of(&config, Some(upstreams.clone())) };
         let registry = Registry::new(outage.content(), opened.stores.serving(), lifecycle.clone(), settings);
 
         let supervisor = build_supervisor(&lifecycle, &raft, metrics);

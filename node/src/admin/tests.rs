@@ -439,6 +439,18 @@ async fn a_blob_that_cannot_be_read_is_told_and_does_not_end_the_run() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_blob_that_cannot_be_repaired_does_not_hide_the_next_one() {
+    let world = World::new();
+    world.push(b"one").await;
+    world.push(b"two").await;
+    // This store has no marker, so nothing may be marked as suspect.
+    world.store.delete(world.store.keys()).await;
+    let seen = verified(&world, false).await;
+    assert_eq!(seen.differences.len(), 2, "{seen:?}");
+    assert_eq!(seen.error.unwrap().matches("cannot repair").count(), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_store_that_cannot_be_read_ends_the_run() {
     let world = World::new();
     for n in 0..150_u32 {

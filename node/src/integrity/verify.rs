@@ -269,7 +269,8 @@ impl Run {
         Ok(unreadable)
     }
 
-    /// Checks blobs a second time. Reports those that still differ, and adds those that cannot be checked to `unreadable`.
+    /// Checks blobs a second time. Reports those that still differ, and adds those that cannot be checked or repaired to
+    /// `unreadable`.
     async fn look_again(
         &self,
         scan: &Scan<'_>,
@@ -287,27 +288,26 @@ impl Run {
                 self.seen().suspects += 1;
                 continue;
             }
-            match scan.check_blob(*digest, &blob).await {
-                Ok(None) => {}
-                Ok(Some(defect)) => {
-                    self.differs(format!("S1: {digest}: {defect}"));
-                    if self.is_copy {
-                        self.lost.lock().insert(*digest);
-                    } else {
-                        self.heal_or_mark(*digest, blob).await?;
-                    }
-                }
-                Err(error) => {
-                    unreadable.push(format!("{digest} ({error:#})"));
-                    anyhow::ensure!(
-                        unreadable.len() < UNREADABLE_MAX,
-                        "too many blobs could not be checked: {}",
-                        unreadable.join("; ")
-                    );
-                }
+            if let Err(error) = self.check_and_heal(scan, *digest, blob).await {
+                unreadable.push(format!("{digest} ({error:#})"));
+                anyhow::ensure!(
+                    unreadable.len() < UNREADABLE_MAX,
+                    "too many blobs could not be checked: {}",
+                    unreadable.join("; ")
+                );
             }
         }
         Ok(())
+    }
+
+    async fn check_and_heal(&self, scan: &Scan<'_>, digest: Digest, blob: Blob) -> anyhow::Result<()> {
+        let Some(defect) = scan.check_blob(digest, &blob).await? else { return Ok(()) };
+        self.differs(format!("S1: {digest}: {defect}"));
+        if self.is_copy {
+            self.lost.lock().insert(digest);
+            return Ok(());
+        }
+        self.heal_or_mark(digest, blob).await
     }
 
     /// Repairs a blob from the secondary store, or marks it as suspect, so that the next push uploads it again.

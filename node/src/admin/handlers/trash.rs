@@ -182,11 +182,10 @@ impl Handler for ListDeletedRepositories {
 }
 
 fn image_event(name: &'static str, repository: &str, reference: &str) -> AuditEvent {
-    match reference.parse() {
-        Ok(Reference::Digest(digest)) => AuditEvent {
-            digest: Some(digest.to_string()),
-            ..AuditEvent::about("manifest", name).repository(repository)
-        },
-        Ok(Reference::Tag(_)) | Err(_) => AuditEvent::about("tag", name).repository(repository).tag(reference),
+    let event = |object| AuditEvent::about(object, name).repository(repository);
+    match reference.parse().map(|selected: Selected| selected.reference) {
+        Ok(Reference::Digest(digest)) => AuditEvent { digest: Some(digest.to_string()), ..event("manifest") },
+        Ok(Reference::Tag(tag)) => event("tag").tag(tag.as_str()),
+        Err(_) => event("tag"),
     }
 }

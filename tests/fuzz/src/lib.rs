@@ -22,8 +22,8 @@ pub mod units;
 pub mod pattern;
 
 mod stubs;
-pub use stubs::{admin, harbor, metadata, wire};
 use stubs::{ByteStream, checksums, folder, tree};
+pub use stubs::{admin, harbor, metadata, wire};
 
 #[path = "../../../client/src/harbor/translate/patterns.rs"]
 mod client_harbor_patterns;
@@ -32,7 +32,7 @@ mod client_secrets;
 
 /// Under test: `node/base/src/config`, under the name by which its own files know it.
 #[path = "../../../node/base/src/config/mod.rs"]
-#[expect(dead_code, unused_imports, reason = "it also exports items for the rest of the server")]
+#[expect(missing_docs, reason = "its own crate does not require them")]
 pub mod config;
 #[path = "../../../node/src/stateless/checksum.rs"]
 mod node_checksum;

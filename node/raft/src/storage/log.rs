@@ -182,7 +182,7 @@ impl LogStore {
         entries.map(|entry| Ok(types::entry_from_wire(entry)?)).collect()
     }
 
-    /// Like [`LogStore::entries`], as stored, and of a limited size.
+    /// Entries of the log as they are stored, up to a limited size.
     pub fn page(&self, start: u64, end: u64) -> io::Result<Vec<wire::Entry>> {
         self.stored(start, end, self.config.read_bytes_max)
     }

@@ -45,7 +45,7 @@ const CLUSTER_ID: &str = "cluster_id";
 pub(crate) const FORMAT_KEY: &str = "format";
 const MEMBERSHIP: &str = "membership";
 
-/// An open state file, shared by its readers. After [`Database::doom`], it is deleted when the last reader is dropped.
+/// An open state file, shared by its readers. After `doom`, it is deleted when the last reader is dropped.
 pub struct Database {
     redb: redb::Database,
     pub path: PathBuf,

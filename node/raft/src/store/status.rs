@@ -218,7 +218,7 @@ impl RaftStore {
         self.known_answers().await
     }
 
-    /// See [`feature_level::upgrade_awaits_policy`].
+    /// True if the users have full access only by the default of an earlier release, which the next feature level ends.
     pub fn upgrade_awaits_policy(&self) -> bool {
         self.host.parts().is_some_and(|parts| feature_level::upgrade_awaits_policy(&parts.replica))
     }

@@ -21,6 +21,7 @@ impl Rate {
 
     /// Waits until the rate allows the next read after one of `bytes`.
     pub async fn pay(&self, bytes: u64) {
+        self.paid.fetch_add(bytes, Ordering::Relaxed);
         if let Some(per_second) = self.per_second {
             let takes = Duration::from_secs_f64(bytes as f64 / per_second.max(1) as f64);
             let until = {
@@ -30,10 +31,9 @@ impl Rate {
             };
             sleep_until(until).await;
         }
-        self.paid.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// All bytes so far.
+    /// All bytes so far, including those whose wait has not ended.
     pub fn paid(&self) -> u64 {
         self.paid.load(Ordering::Relaxed)
     }

@@ -196,7 +196,13 @@ impl StatelessServer {
 
         let Some(range) = blob.offer().range_of(block) else { return Ok(blocks::gone()) };
 
+        // The askers that arrive while this node fetches the block are placed together, which spreads their load more evenly.
         let asker = protocol::value_in(&head.headers, &ASKER);
+        let _held_block = match asker.is_some_and(|asker| self.node.try_defer(block, asker)) {
+            true => Some(blob.hold_block(range.clone()).await.map_err(registry::Error::from)?),
+            false => None,
+        };
+
         if let Some(parent) = asker.and_then(|asker| self.node.refer(block, asker)) {
             let mut referral = Response::new(Body::Empty);
             *referral.status_mut() = StatusCode::TEMPORARY_REDIRECT;

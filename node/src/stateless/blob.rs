@@ -128,6 +128,13 @@ impl RemoteBlob {
         }
     }
 
+    /// Waits for the block at the offsets `range`. While the result lives, a read does not fetch it again, even if the disk is full.
+    pub(crate) async fn hold_block(&self, range: Range<u64>) -> Result<blobcache::Reader, blobstore::Error> {
+        let mut reader = self.cache_reader(range);
+        reader.wait().await?;
+        Ok(reader)
+    }
+
     fn has_verified_copy(&self) -> bool {
         let Offer { id, size, .. } = &*self.offer;
         self.node.verifier.is_verified(id) && self.node.blob_cache.has_remote(id, *size)

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// first byte on a full link. It cannot be much shorter: on an idle 40 Mbit/s link, a block needs 2 s to pass down its tree.
 const TARGET_LATENCY: Duration = Duration::from_secs(4);
 /// Number of blocks in flight at first, at least and at most.
-const WINDOW_START: f64 = 4.0;
+const WINDOW_START: f64 = ARRIVING_TARGET;
 const WINDOW_MIN: f64 = 2.0;
 const WINDOW_MAX: f64 = 64.0;
 /// Number of blocks that should be arriving at once; the others in the window wait for their senders. A few connections fill a link.
@@ -151,12 +151,12 @@ mod tests {
     fn the_window_follows_the_link() {
         let mut congestion = Congestion::default();
         let now = Instant::now();
-        assert_eq!(rounds(&mut congestion, now, 1_000.0), [4, 8, 16, 32, 64, 64, 64, 64]);
+        assert_eq!(rounds(&mut congestion, now, 1_000.0), [8, 16, 32, 64, 64, 64, 64, 64]);
         assert_eq!(rounds(&mut congestion, now, 2.5), [64, 10, 10, 10, 10, 10, 10, 10]);
         assert_eq!(rounds(&mut congestion, now, 0.1)[1..], [2; 7]);
 
         rounds(&mut congestion, now, 1_000.0);
-        assert_eq!(rounds(&mut congestion, now + IDLE_RESET, 1_000.0)[0], 4);
+        assert_eq!(rounds(&mut congestion, now + IDLE_RESET, 1_000.0)[0], 8);
     }
 
     #[test]

@@ -176,9 +176,14 @@ impl StatelessNode {
         }
     }
 
+    /// True if this node should get a block before it calls [`Self::refer`] for `asker`.
+    pub(crate) fn try_defer(&self, block: &BlockName, asker: SocketAddr) -> bool {
+        self.peers.as_ref().is_some_and(|peers| peers.try_defer(block, asker))
+    }
+
     /// The peer from which `asker` should get a block; `None` if this node should send it.
     pub(crate) fn refer(&self, block: &BlockName, asker: SocketAddr) -> Option<SocketAddr> {
-        self.peers.as_ref()?.refer(block.clone(), asker)
+        self.peers.as_ref()?.refer(block, asker)
     }
 
     /// True if this node has the address that a peer believes it to have.

@@ -163,15 +163,25 @@ impl Peers {
         !self.is_isolated() && self.find(address).is_some_and(|peer| peer.is_ready())
     }
 
+    /// As the owner of a block: true if this node should get it before it calls [`Self::refer`] for `asker`.
+    pub(super) fn try_defer(&self, block: &BlockName, asker: SocketAddr) -> bool {
+        self.tree_for(block, asker).is_some_and(|tree| tree.lock().try_defer(asker, block.rank(asker)))
+    }
+
     /// As the owner of a block: the peer that `asker` should get it from. `None` if this node should send it.
-    pub(super) fn refer(&self, block: BlockName, asker: SocketAddr) -> Option<SocketAddr> {
+    pub(super) fn refer(&self, block: &BlockName, asker: SocketAddr) -> Option<SocketAddr> {
+        self.tree_for(block, asker)?.lock().place(asker, block.rank(asker))
+    }
+
+    /// The tree of a block; `None` if `asker` may not join it.
+    fn tree_for(&self, block: &BlockName, asker: SocketAddr) -> Option<Arc<Mutex<Tree>>> {
         // The asker only claims its address, so others must never be sent to one that is not a peer's.
         self.find(asker)?;
 
-        self.trees.remove_if(&block, |(planted, _)| planted.elapsed() >= TREE_LIFE);
+        self.trees.remove_if(block, |(planted, _)| planted.elapsed() >= TREE_LIFE);
         let plant = || Ok::<_, Infallible>((Instant::now(), Arc::default()));
-        let Ok((_, tree)) = self.trees.get_or_insert_with(&block, plant);
-        tree.lock().place(asker, block.rank(asker))
+        let Ok((_, tree)) = self.trees.get_or_insert_with(block, plant);
+        Some(tree)
     }
 
     pub(super) fn find(&self, address: SocketAddr) -> Option<Arc<Server>> {

@@ -8,17 +8,45 @@ async fn simulate(arguments: &str) -> String {
     run(command.args(arguments.split(' ')), Duration::from_secs(300)).await.unwrap()
 }
 
+/// The figures of one scenario.
+struct Row {
+    /// The time of the last machine, as a multiple of the time that the slowest link needs for the image.
+    slowdown: f64,
+    copies: f64,
+}
+
+fn rows_of(table: &str) -> Vec<Row> {
+    let parse = |line: &str| {
+        let figures: Vec<f64> = line.split('|').filter_map(|cell| cell.trim().parse().ok()).collect();
+        let [_machines, alone, _median, last, copies] = figures[..] else { panic!("{table}") };
+        Row { slowdown: last / alone, copies }
+    };
+    table.lines().skip(2).map(parse).collect()
+}
+
 #[tokio::test]
 async fn a_thousand_machines_need_a_small_multiple_of_the_time_of_one() {
     let table = simulate("--mebibytes 256").await;
-    let rows: Vec<&str> = table.lines().skip(2).collect();
-    assert_eq!(rows.len(), 4, "{table}");
+    let [_benchmark, equal, uneven, failing] = &rows_of(&table)[..] else { panic!("{table}") };
 
-    for row in rows {
-        let figures: Vec<f64> = row.split('|').filter_map(|cell| cell.trim().parse().ok()).collect();
-        let [_machines, alone, _median, last, copies] = figures[..] else { panic!("{table}") };
-        assert!((alone..2.5 * alone).contains(&last) && (1.0..1.5).contains(&copies), "{table}");
+    assert!((1.0..1.95).contains(&equal.slowdown) && (1.0..1.1).contains(&equal.copies), "{table}");
+    assert!((1.0..1.3).contains(&uneven.slowdown) && (1.0..1.1).contains(&uneven.copies), "{table}");
+    // With failures, the copies vary from 1.0 to 1.7 between seeds.
+    assert!((1.0..2.05).contains(&failing.slowdown) && (1.0..1.8).contains(&failing.copies), "{table}");
+}
+
+#[tokio::test]
+async fn the_24_machines_of_the_benchmark_need_less_than_twice_the_time_of_one_on_average() {
+    let mut slowdowns = Vec::new();
+    for seed in 1..=10 {
+        let table = simulate(&format!("--machines 8 --mebibytes 4 --seed {seed}")).await;
+        let benchmark = &rows_of(&table)[0];
+        assert!((1.0..1.1).contains(&benchmark.copies), "{table}");
+        slowdowns.push(benchmark.slowdown);
     }
+
+    let mean = slowdowns.iter().sum::<f64>() / slowdowns.len() as f64;
+    assert!((1.0..1.95).contains(&mean), "{slowdowns:?}");
 }
 
 #[tokio::test]

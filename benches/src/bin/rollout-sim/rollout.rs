@@ -64,6 +64,8 @@ enum Phase {
     Sent {
         accepts_referral: bool,
     },
+    /// The owner is fetching the block, and then decides who sends it.
+    Deferred,
     /// The sender is fetching the block itself.
     Waiting,
     Flowing {
@@ -210,23 +212,35 @@ impl<'a> Rollout<'a> {
             return self.wait_for_failed_peer(request, failure);
         }
 
+        let sender_has_block = peer.is_some_and(|peer| peer.has[request.block]);
         match request.phase {
             Phase::Sent { .. } if self.now < request.sent_at + self.scenario.round_trip => {}
             Phase::Sent { .. } if peer.is_none() => {
                 self.blocks_from_registry += 1;
                 request.phase = Phase::Flowing { since: self.now };
             }
-            Phase::Sent { accepts_referral } => return self.answer_as_peer(request, accepts_referral),
-            Phase::Waiting if peer.is_some_and(|peer| peer.has[request.block]) => {
-                request.phase = Phase::Flowing { since: self.now }
+            Phase::Sent { accepts_referral: true } if !sender_has_block && self.try_defer(request) => {
+                request.phase = Phase::Deferred;
+                self.fetch_for_peer(sender, request.block);
             }
+            Phase::Sent { accepts_referral } => return self.answer_as_peer(request, accepts_referral),
+            Phase::Deferred if sender_has_block => return self.answer_as_peer(request, true),
+            Phase::Waiting if sender_has_block => request.phase = Phase::Flowing { since: self.now },
             Phase::Flowing { since } if left <= 0.0 => {
                 self.finish_fetch(request, self.now - since);
                 return false;
             }
-            Phase::Waiting | Phase::Flowing { .. } => {}
+            Phase::Deferred | Phase::Waiting | Phase::Flowing { .. } => {}
         }
         true
+    }
+
+    /// True if the owner lets the request wait until it has the block.
+    fn try_defer(&mut self, request: &Request) -> bool {
+        let Transfer { sender, receiver, .. } = request.transfer;
+        let asker = self.machines[receiver].address;
+        let rank = self.blocks[request.block].name.rank(asker);
+        self.machines[sender].trees.entry(request.block).or_default().try_defer(asker, rank)
     }
 
     /// False if the answer is a referral, which ends the request.
@@ -247,11 +261,17 @@ impl<'a> Rollout<'a> {
         }
 
         request.phase = if peer.has[block] { Phase::Flowing { since: self.now } } else { Phase::Waiting };
-        if !peer.has_or_fetches(block) {
-            peer.congestion.try_begin(true, self.now);
-            self.begin_fetch(sender, block);
-        }
+        self.fetch_for_peer(sender, block);
         true
+    }
+
+    /// Begins to fetch a block that a peer waits for, unless the machine has it or is fetching it.
+    fn fetch_for_peer(&mut self, number: usize, block: usize) {
+        let machine = &mut self.machines[number];
+        if !machine.has_or_fetches(block) {
+            machine.congestion.try_begin(true, self.now);
+            self.begin_fetch(number, block);
+        }
     }
 
     /// False once the asker has noticed the failure.

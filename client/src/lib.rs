@@ -3,6 +3,7 @@
 //! * [`registry`]: push and pull; read this first.
 //! * [`transfer`]: copies of images between registries and OCI layouts.
 //! * [`http`]: the HTTP client; knows nothing about registries.
+//! * [`parallel`]: reads of a large blob over several connections.
 //! * [`retry`]: retries after temporary errors.
 //! * [`admin`]: the operator API of a Flotilla node.
 //! * [`error`]: the error type.
@@ -22,6 +23,7 @@ pub mod findings;
 pub mod flags;
 pub mod harbor;
 pub mod http;
+pub mod parallel;
 pub mod platform;
 #[cfg(feature = "cli")]
 pub mod progress;

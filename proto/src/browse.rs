@@ -187,9 +187,9 @@ pub struct Marks {
 pub struct Images {
     pub repository: Repository,
     pub images: Vec<Summary>,
-    /// Kind of the image with the tag `latest`.
+    /// The client for the image with the tag `latest`.
     #[serde(skip)]
-    pub latest: Option<String>,
+    pub latest: Option<Client>,
     pub order: Order,
     pub next: Option<String>,
     #[serde(skip)]
@@ -204,6 +204,11 @@ pub struct Summary {
     pub same_as: Option<String>,
     pub kind: String,
     pub platforms: Vec<String>,
+    /// True if `platforms` is empty only because the blob store has not delivered the image's config in time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub platform_unknown: bool,
+    #[serde(skip)]
+    pub client: Client,
     pub size: Option<u64>,
     pub attached: Vec<String>,
     pub pushed: Stamp,
@@ -326,6 +331,38 @@ pub struct Content {
     pub layer_count: usize,
     pub config_digest: Option<String>,
     pub config: Option<Config>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<Model>,
+    #[serde(skip)]
+    pub client: Client,
+}
+
+/// The program that fetches the content of a manifest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Client {
+    #[default]
+    Docker,
+    DockerModel,
+    Helm,
+    Modctl,
+    Ollama,
+    Oras,
+    /// `oras pull` skips layers without a file name, so these can only be copied as they are.
+    OrasCopy,
+}
+
+/// What a machine learning model states about itself. What it does not state is empty.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Model {
+    pub format: String,
+    pub architecture: String,
+    pub parameters: String,
+    pub quantization: String,
+    pub license: String,
+    /// The beginning of its model card, in Markdown.
+    #[serde(skip)]
+    pub card: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -334,6 +371,9 @@ pub struct Layer {
     pub digest: String,
     pub size: u64,
     pub description: String,
+    /// The name under which a download is saved, if the manifest has one.
+    #[serde(skip)]
+    pub file_name: Option<String>,
     pub other_repositories: Option<u64>,
 }
 

@@ -9,6 +9,7 @@ mod guidance;
 mod hostile;
 mod logins;
 mod manual;
+mod models;
 mod namespaces;
 mod neighbours;
 mod search;

@@ -84,7 +84,7 @@ async fn write_objects(config: &config::Config, keys: impl Iterator<Item = Key>,
         config::Driver::S3(_) | config::Driver::Azure(_) | config::Driver::Gcs(_) => {
             let metrics = blobstore::Metrics::register(&mut Registry::default(), config.storage.driver.metrics_name());
             let spill = config.data_dir.join("spill");
-            let store = blobstore::open(&config.storage, Lifecycle::new(), metrics, spill).await?;
+            let store = blobstore::open(&config.storage, Lifecycle::new(), metrics, spill, Default::default()).await?;
             let zeros = Bytes::from(vec![0; usize::try_from(size)?]);
             let writes = stream::iter(keys.map(|key| put(store.as_ref(), key, zeros.clone())));
             writes.buffer_unordered(WRITES_AT_ONCE).try_collect().await

@@ -1,10 +1,11 @@
 //! Blobs.
 
 use super::{ANSWER_BYTES_MAX, Registry, digest::compare, refused, required};
-use crate::{Error, http::Reply, retry};
+use crate::{Error, http::Reply, parallel::Pieces, retry};
 use bytes::{Buf as _, Bytes};
 use flotilla_proto::oci::{Digest, Hasher, RepositoryName};
-use http::{HeaderMap, Method, StatusCode, header};
+use futures_util::{StreamExt as _, stream};
+use http::{HeaderMap, Method, StatusCode, Uri, header};
 use std::{ops::Range, time::Duration};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
@@ -18,9 +19,9 @@ const BREAKS_MAX: u32 = 5;
 pub struct Blob {
     /// Size of the whole blob, if the registry states it.
     pub size: Option<u64>,
-    registry: Registry,
-    repository: RepositoryName,
-    digest: Digest,
+    pub(super) registry: Registry,
+    pub(super) repository: RepositoryName,
+    pub(super) digest: Digest,
     reply: Reply,
     /// Number of bytes at the start of the response to ignore.
     skip: u64,
@@ -36,10 +37,28 @@ pub struct Blob {
 }
 
 /// A response with content of a blob.
-struct Opened {
+pub(super) struct Opened {
     reply: Reply,
     skip: u64,
     size: Option<u64>,
+}
+
+impl Opened {
+    /// Interprets the response to a request for the bytes from the offset `from` on.
+    pub(super) async fn of(reply: Reply, path: String, from: u64) -> Result<Self, Error> {
+        match reply.status {
+            // Registries may ignore `Range`.
+            StatusCode::OK => {
+                let size = reply.headers.get(header::CONTENT_LENGTH).and_then(|size| size.to_str().ok()?.parse().ok());
+                Ok(Self { reply, skip: from, size })
+            }
+            StatusCode::PARTIAL_CONTENT => match content_range(&reply.headers) {
+                Some((first, size)) if first == from => Ok(Self { reply, skip: 0, size }),
+                _ => Err(Error::Header { request: path, name: "content-range" }),
+            },
+            _ => Err(refused(Method::GET, &path, &reply.read(ANSWER_BYTES_MAX).await?)),
+        }
+    }
 }
 
 impl Blob {
@@ -52,6 +71,21 @@ impl Blob {
     /// True if the registry has ignored the range, so that the bytes before it are received in vain.
     pub fn is_skipping(&self) -> bool {
         self.skip > 0
+    }
+
+    /// The URL from which the bytes come, if the registry has redirected the download to another server.
+    pub fn storage_url(&self) -> Option<&Uri> {
+        self.reply.redirected_to.as_ref()
+    }
+
+    /// The offsets that are still to come; `None` if the registry has not stated the size.
+    pub(super) fn rest(&self) -> Option<Range<u64>> {
+        Some(self.at..self.end?)
+    }
+
+    /// The results of [`Blob::chunk`] as a stream.
+    pub fn into_pieces(self) -> Pieces<Error> {
+        stream::try_unfold(self, async |mut blob| Ok(blob.chunk().await?.map(|bytes| (bytes, blob)))).boxed()
     }
 
     /// Next bytes; `None` at the end. For a whole blob, the last bytes are only returned if all of them have the requested
@@ -155,9 +189,33 @@ impl Registry {
     ) -> Result<Blob, Error> {
         let hasher = part.is_none().then(|| Hasher::new(digest.algorithm()));
         let (from, to) = part.map_or((0, None), |part| (part.start, Some(part.end)));
-        let Opened { reply, skip, size } = self.open_part(repository, digest, from, to).await?;
+        let opened = self.open_part(repository, digest, from, to).await?;
+        Ok(Blob { hasher, ..self.download(repository, digest, opened, from, to) })
+    }
+
+    /// Like [`Registry::get_blob`] for a part that reaches to the end of the blob. The request leaves that end open, so that a
+    /// Flotilla may redirect it.
+    pub(crate) async fn get_rest_of_blob(
+        &self,
+        repository: &RepositoryName,
+        digest: &Digest,
+        rest: Range<u64>,
+    ) -> Result<Blob, Error> {
+        let opened = self.open_part(repository, digest, rest.start, None).await?;
+        Ok(self.download(repository, digest, opened, rest.start, Some(rest.end)))
+    }
+
+    /// A download that begins with this response, and is not verified.
+    pub(super) fn download(
+        &self,
+        repository: &RepositoryName,
+        digest: &Digest,
+        Opened { reply, skip, size }: Opened,
+        from: u64,
+        to: Option<u64>,
+    ) -> Blob {
         let end = size.into_iter().chain(to).min();
-        Ok(Blob {
+        Blob {
             size,
             registry: self.clone(),
             repository: repository.clone(),
@@ -166,10 +224,10 @@ impl Registry {
             skip,
             at: end.map_or(from, |end| end.min(from)),
             end,
-            hasher,
+            hasher: None,
             held: None,
             breaks: 0,
-        })
+        }
     }
 
     /// Opens a blob for reading. Does **not** verify the content; for that, use [`Registry::get_blob`]. end-2
@@ -202,29 +260,22 @@ impl Registry {
         to: Option<u64>,
     ) -> Result<Opened, Error> {
         let path = path(repository, digest);
-        let range = match to {
-            Some(to) => format!("bytes={from}-{}", to.saturating_sub(1).max(from)),
-            None => format!("bytes={from}-"),
-        };
+        let range = range_header(from, to);
         let is_part = from > 0 || to.is_some();
         let headers: Vec<_> = is_part.then_some((header::RANGE, range.as_str())).into_iter().collect();
-        let reply = self.open(Method::GET, &path, &headers, ()).await?;
-        match reply.status {
-            // Registries may ignore `Range`.
-            StatusCode::OK => {
-                let size = reply.headers.get(header::CONTENT_LENGTH).and_then(|size| size.to_str().ok()?.parse().ok());
-                Ok(Opened { reply, skip: from, size })
-            }
-            StatusCode::PARTIAL_CONTENT => match content_range(&reply.headers) {
-                Some((first, size)) if first == from => Ok(Opened { reply, skip: 0, size }),
-                _ => Err(Error::Header { request: path, name: "content-range" }),
-            },
-            _ => Err(refused(Method::GET, &path, &reply.read(ANSWER_BYTES_MAX).await?)),
-        }
+        Opened::of(self.open(Method::GET, &path, &headers, ()).await?, path, from).await
     }
 }
 
-fn path(repository: &RepositoryName, digest: &Digest) -> String {
+/// The value of `Range` for the bytes from `from` to before `to`.
+pub(super) fn range_header(from: u64, to: Option<u64>) -> String {
+    match to {
+        Some(to) => format!("bytes={from}-{}", to.saturating_sub(1).max(from)),
+        None => format!("bytes={from}-"),
+    }
+}
+
+pub(super) fn path(repository: &RepositoryName, digest: &Digest) -> String {
     format!("/v2/{repository}/blobs/{digest}")
 }
 

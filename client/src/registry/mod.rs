@@ -15,6 +15,7 @@ mod challenge;
 mod credentials;
 mod digest;
 mod docker;
+mod large_blob;
 mod lists;
 mod login;
 mod once;

@@ -25,7 +25,7 @@ impl Registry {
         headers: &[(HeaderName, &str)],
         mut reply: Reply,
     ) -> Result<Reply, Error> {
-        let Some(url) = reply.redirected_to.take() else { return Ok(reply) };
+        let Some(url) = reply.redirected_to.clone() else { return Ok(reply) };
         let is_registry = url.path().contains("/v2/");
         if reply.status != StatusCode::UNAUTHORIZED || !is_registry {
             return Ok(reply);
@@ -38,7 +38,7 @@ impl Registry {
             let Some(session) = anonymous.challenged(&area, &reply, sent.as_ref()) else { break };
             let Some(token) = anonymous.authorize(&session, sent.as_ref()).await? else { break };
             reply.discard().await;
-            reply = self.0.client.send(request(method, &url, headers, &token)?).await?;
+            reply = self.0.client.send(request(method, &url, headers, Some(&token))?).await?;
             sent = Some(token);
         }
 
@@ -48,16 +48,20 @@ impl Registry {
     }
 }
 
-fn request(
+/// A request to a server that is not the registry.
+pub(super) fn request(
     method: &Method,
     url: &Uri,
     headers: &[(HeaderName, &str)],
-    token: &Authorization,
+    token: Option<&Authorization>,
 ) -> Result<Request<Body>, Error> {
     let mut request =
         Request::builder().method(method).uri(url).header(USER_AGENT, AGENT).header(ACCEPT_ENCODING, "identity");
     for (name, value) in headers.iter().filter(|(name, _)| HARMLESS.contains(name)) {
         request = request.header(name, *value);
     }
-    request.header(AUTHORIZATION, &token.value).body(Body::empty()).map_err(Error::Request)
+    if let Some(token) = token {
+        request = request.header(AUTHORIZATION, &token.value);
+    }
+    request.body(Body::empty()).map_err(Error::Request)
 }

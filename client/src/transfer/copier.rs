@@ -1,6 +1,6 @@
 //! The walk over an image and all that belongs to it.
 
-use super::{Document, Error, Feed, Meter, Source, Tagging, Target, signatures::layers};
+use super::{Document, Error, Feed, Meter, Source, Tagging, Target, Turns, signatures::layers};
 use async_trait::async_trait;
 use flotilla_proto::oci::{Algorithm, Digest, Reference, RepositoryName, Tag, cosign, platform};
 use futures_util::{
@@ -11,12 +11,15 @@ use futures_util::{
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
-    sync::{Arc, Weak},
+    sync::Arc,
 };
 use tokio::sync::Semaphore;
 
 /// Number of blobs of one manifest that are copied at once.
 const PARALLEL: usize = 4;
+/// Number of blobs with more than these bytes that all copies send at once. Further ones would only share the link, and use memory.
+const TRANSFERS_MAX: usize = 16;
+const TINY_BYTES_MAX: u64 = 256 << 10;
 /// Maximum number of levels below and beside an image, and of its manifests.
 const DEPTH_MAX: usize = flotilla_proto::oci::NESTING_MAX;
 const MANIFESTS_MAX: usize = 50_000;
@@ -50,7 +53,8 @@ pub struct Copier {
     /// A repository of the target that has the blob.
     places: Mutex<HashMap<Digest, RepositoryName>>,
     /// Of two images with the same layer, one sends it, and the other waits.
-    turns: Mutex<HashMap<Digest, Weak<Semaphore>>>,
+    turns: Turns<Digest>,
+    transfers: Semaphore,
     platforms: Vec<platform::Wanted>,
     allows_gaps: bool,
     warnings: Mutex<BTreeSet<String>>,
@@ -92,7 +96,8 @@ impl Copier {
         Self {
             meter: Arc::new(Meter::new(rate)),
             places: Mutex::default(),
-            turns: Mutex::default(),
+            turns: Turns::default(),
+            transfers: Semaphore::new(TRANSFERS_MAX),
             platforms: Vec::new(),
             allows_gaps: false,
             warnings: Mutex::default(),
@@ -185,18 +190,10 @@ impl Copier {
         self.blob(route, digest, true).await.map(drop)
     }
 
-    fn turn_of(&self, blob: Digest) -> Arc<Semaphore> {
-        let mut turns = self.turns.lock();
-        turns.retain(|_, turn| turn.strong_count() > 0);
-        let turn = turns.get(&blob).and_then(Weak::upgrade).unwrap_or_else(|| Arc::new(Semaphore::new(1)));
-        turns.insert(blob, Arc::downgrade(&turn));
-        turn
-    }
-
     /// `is_needed` is false for a layer that may be stored elsewhere. Returns true if the blob is new at the target.
     async fn blob(&self, route: Route<'_>, digest: Digest, is_needed: bool) -> Result<bool, Error> {
         let Route { source, from, target, to, is_within, .. } = route;
-        let _turn = self.turn_of(digest).acquire_owned().await;
+        let _turn = self.turns.take(digest).await;
         let place = if is_within { Some(from.clone()) } else { self.places.lock().get(&digest).cloned() };
         let is_present = target.can_skip(to, digest).await?;
         if is_present {
@@ -210,6 +207,7 @@ impl Copier {
                 return if is_needed { Err(Error::Missing(format!("the blob {digest}"))) } else { Ok(false) };
             };
             self.meter.count(|totals| totals.wanted += size);
+            let _transfer = if size > TINY_BYTES_MAX { Some(self.transfers.acquire().await) } else { None };
             let feed = Feed::new(source, from, digest, size, self.meter.clone());
             let put = target.put_blob(to, &feed).await;
             feed.check().and(put)?;

@@ -1,7 +1,7 @@
 //! An OCI image layout to write. A tar file also gets the `manifest.json` of `docker save`, which older engines need.
 
 use super::{
-    Document, Error, Feed, Head, Layout, Name, Pieces, Source, Tagging, Target,
+    Document, Error, Feed, Head, Layout, Name, Pieces, Source, Tagging, Target, Turns,
     archive::BLOCK,
     layout::{ATTACHMENT_NAME, Content, Entry, INDEX, NAMES, blob_path, blocking},
 };
@@ -31,10 +31,12 @@ pub struct Export {
     layout: Layout,
     /// The tar file under a temporary name, and the number of its bytes that are given out.
     tar: Option<(TempPath, Mutex<u64>)>,
-    /// The registry of the image that is being copied, for the names.
+    /// The registry of the images that are being copied, for the names.
     host: Mutex<Option<String>>,
     /// The blobs that the other side has, with their repositories there.
     delivered: HashMap<Digest, Vec<RepositoryName>>,
+    /// Of two images with the same manifest, one writes it, and the other waits.
+    manifest_turns: Turns<Digest>,
 }
 
 /// A new file beside `path`.
@@ -66,7 +68,13 @@ impl Export {
         };
         let (file, name) = blocking(path, create).await?;
         let layout = Layout { path: path.to_owned(), tar: Some(Arc::new(file)), content: Mutex::default() };
-        Ok(Self { layout, tar: Some((name, Mutex::new(0))), host: Mutex::default(), delivered: HashMap::new() })
+        Ok(Self {
+            layout,
+            tar: Some((name, Mutex::new(0))),
+            host: Mutex::default(),
+            delivered: HashMap::new(),
+            manifest_turns: Turns::default(),
+        })
     }
 
     /// Begins a folder, or adds to one.
@@ -77,7 +85,13 @@ impl Export {
                 true => Layout::open(path).await?,
                 false => Layout { path: path.to_owned(), tar: None, content: Mutex::new(Content::default()) },
             };
-        Ok(Self { layout, tar: None, host: Mutex::default(), delivered: HashMap::new() })
+        Ok(Self {
+            layout,
+            tar: None,
+            host: Mutex::default(),
+            delivered: HashMap::new(),
+            manifest_turns: Turns::default(),
+        })
     }
 
     /// Leaves out these blobs, which the other side has. Its repositories may have a prefix.
@@ -303,6 +317,7 @@ impl Target for Export {
         tagging: Option<Tagging<'_>>,
     ) -> Result<(), Error> {
         let Document { digest, body, manifest } = document;
+        let _turn = self.manifest_turns.take(*digest).await;
         if self.size(repository, *digest).await?.is_none() {
             self.write_bytes(&blob_path(*digest), Some(*digest), body.clone()).await?;
         }

@@ -111,7 +111,12 @@ impl<'a> Feed<'a> {
         if range.is_empty() {
             return Ok(stream::empty().boxed());
         }
-        let pieces = self.source.read(self.repository, self.digest, range).await.map_err(|error| self.unread(error))?;
+        let read = if range.end == self.size {
+            self.source.read_to_end(self.repository, self.digest, range)
+        } else {
+            self.source.read(self.repository, self.digest, range)
+        };
+        let pieces = read.await.map_err(|error| self.unread(error))?;
         let start = Some((pieces, Bytes::new(), self.meter.clone(), self.shared.clone()));
         let next = async |state: Option<(super::Pieces, Bytes, Arc<Meter>, Arc<Shared>)>| {
             let (mut pieces, mut rest, meter, shared) = state?;

@@ -4,7 +4,10 @@ use crate::{Error, error::Refusal};
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::time::{Instant, sleep_until};
@@ -25,6 +28,8 @@ pub(super) struct Host {
     chunks: Mutex<Chunks>,
     /// The last `OCI-Chunk-Min-Length`.
     stated_chunk: Mutex<Option<u64>>,
+    /// True if the last upload that was opened takes its chunks in any order.
+    takes_any_order: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -87,6 +92,14 @@ impl Host {
 
     pub(super) fn states_chunk(&self, bytes: Option<u64>) {
         *self.stated_chunk.lock() = bytes;
+    }
+
+    pub(super) fn takes_any_order(&self) -> bool {
+        self.takes_any_order.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn states_any_order(&self, takes_it: bool) {
+        self.takes_any_order.store(takes_it, Ordering::Relaxed);
     }
 
     pub(super) fn refuses(&self, tried: Chunks) {

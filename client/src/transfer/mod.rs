@@ -14,6 +14,7 @@ mod layout;
 mod name;
 mod remote;
 pub mod signatures;
+mod turns;
 mod upload;
 
 pub use archive::UNPACKED_BYTES_MAX;
@@ -23,16 +24,17 @@ pub use feed::{Feed, Meter, Totals};
 pub use layout::Layout;
 pub use name::Name;
 pub use remote::{AUTOMATIC, PULLED, PUSHED, Remote};
+pub use turns::Turns;
+pub use upload::ANY_ORDER;
 
 use crate::retry::is_transient;
 use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_proto::oci::{self, Digest, Reference, RepositoryName, Tag, attachment, platform};
-use futures_util::stream::BoxStream;
 use std::{io, ops::Range, path::PathBuf};
 
 /// The bytes of a blob.
-pub type Pieces = BoxStream<'static, Result<Bytes, Error>>;
+pub type Pieces = crate::parallel::Pieces<Error>;
 
 /// The present target of a tag or a digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +89,16 @@ pub trait Source: Send + Sync {
 
     /// Some bytes of a blob. The target verifies the whole.
     async fn read(&self, repository: &RepositoryName, digest: Digest, range: Range<u64>) -> Result<Pieces, Error>;
+
+    /// The same for a range that reaches to the end of the blob.
+    async fn read_to_end(
+        &self,
+        repository: &RepositoryName,
+        digest: Digest,
+        rest: Range<u64>,
+    ) -> Result<Pieces, Error> {
+        self.read(repository, digest, rest).await
+    }
 }
 
 /// A place to write images to.

@@ -4,6 +4,7 @@ use super::{Document, Error, Feed, Head, Pieces, Source, Tagging, Target, host::
 use crate::{
     Registry, harbor,
     http::Answer,
+    parallel::Limits,
     registry::{ACCEPT, Upload, digest_of, is_referrers_list, refused},
     retry::{Policy, is_transient},
 };
@@ -13,7 +14,7 @@ use flotilla_proto::{
     oci::{Algorithm, Digest, ManifestKind, Reference, RepositoryName, Tag, attachment::referrers_tag},
     time,
 };
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::{HeaderName, Method, StatusCode, header};
 use serde_json::{Value, json};
 use std::{io, ops::Range, sync::Arc, time::Duration};
@@ -33,16 +34,20 @@ const TAG_PARAMETER: &str = "?tag=";
 /// Longest wait for an answer, or for the next bytes of an upload to leave.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// A registry. Its requests are repeated after temporary errors.
+/// A registry. Its requests are repeated after temporary errors. Clones share their connections and unfinished uploads.
+#[derive(Clone)]
 pub struct Remote {
     pub(super) registry: Registry,
     /// For messages.
     address: String,
-    pub(super) uploads: Uploads,
+    pub(super) uploads: Arc<Uploads>,
+    pub(super) limits: Limits,
+    /// True if a large blob goes in several chunks at once to a registry that takes them.
+    pub(super) sends_in_parallel: bool,
     pub(super) host: Arc<Host>,
     /// The index under a fallback tag is read and then written, so two changes at once would lose one.
-    fallback_turn: Semaphore,
-    token_service: OnceCell<Option<String>>,
+    fallback_turn: Arc<Semaphore>,
+    token_service: Arc<OnceCell<Option<String>>>,
 }
 
 fn is_absent(error: &crate::Error) -> bool {
@@ -66,10 +71,12 @@ impl Remote {
         Self {
             registry,
             address: address.to_owned(),
-            uploads: Uploads::default(),
+            uploads: Arc::default(),
+            limits: Limits::default(),
+            sends_in_parallel: false,
             host: Host::at(address),
-            fallback_turn: Semaphore::new(1),
-            token_service: OnceCell::new(),
+            fallback_turn: Arc::new(Semaphore::new(1)),
+            token_service: Arc::default(),
         }
     }
 
@@ -78,6 +85,19 @@ impl Remote {
     pub fn for_pushes(self) -> Self {
         self.registry.expect_pushes();
         self
+    }
+
+    /// Sets the limits for its downloads over several connections.
+    #[must_use]
+    pub fn with_limits(self, limits: Limits) -> Self {
+        Self { limits, ..self }
+    }
+
+    /// Makes uploads to a Flotilla use several connections. That pays over a long distance; nearby it only adds work, because the
+    /// Flotilla reads each chunk back, and merges them later.
+    #[must_use]
+    pub fn sending_in_parallel(self) -> Self {
+        Self { sends_in_parallel: true, ..self }
     }
 
     /// Makes the manifests that it gets count as pulled at this time, in Unix milliseconds. Only Flotilla stores that.
@@ -336,7 +356,17 @@ impl Source for Remote {
 
     async fn read(&self, repository: &RepositoryName, digest: Digest, range: Range<u64>) -> Result<Pieces, Error> {
         let blob = self.ask(|| self.registry.get_blob(repository, &digest, Some(range.clone()))).await?;
-        Ok(stream::try_unfold(blob, async |mut blob| Ok(blob.chunk().await?.map(|bytes| (bytes, blob)))).boxed())
+        Ok(blob.into_pieces().err_into().boxed())
+    }
+
+    async fn read_to_end(
+        &self,
+        repository: &RepositoryName,
+        digest: Digest,
+        rest: Range<u64>,
+    ) -> Result<Pieces, Error> {
+        let blob = self.ask(|| self.registry.get_rest_of_blob(repository, &digest, rest.clone())).await?;
+        Ok(blob.into_parallel_pieces(self.limits.clone()).err_into().boxed())
     }
 }
 

@@ -19,6 +19,11 @@ impl Rate {
         Self { per_second, next: Mutex::new(Instant::now()), paid: AtomicU64::new(0) }
     }
 
+    /// `None` without a limit.
+    pub fn per_second(&self) -> Option<u64> {
+        self.per_second
+    }
+
     /// Waits until the rate allows the next read after one of `bytes`.
     pub async fn pay(&self, bytes: u64) {
         self.paid.fetch_add(bytes, Ordering::Relaxed);

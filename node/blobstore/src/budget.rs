@@ -1,7 +1,11 @@
-use super::{Error, Key, Metrics};
+use super::{
+    Error, Key, Metrics,
+    page_pool::{PAGE, PagePool},
+};
 use bytes::Bytes;
 use flotilla_base::limits::{BEGUN_WAIT_MAX, Charge, Class, Pass, Pool, Resource};
-use parking_lot::Mutex;
+use flotilla_client::parallel::{self, SpareMemory};
+use memmap2::MmapMut;
 use prometheus_client::metrics::gauge::Gauge;
 use rustix::{
     fs::{Mode, OFlags},
@@ -16,8 +20,6 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Unit of the budget in bytes.
-pub(crate) const PAGE: usize = 1024 * 1024;
 /// Maximum size of one buffer.
 pub(crate) const BUFFER_MAX: usize = 16 * PAGE;
 /// Default limit of all upload buffers in memory, per process.
@@ -39,18 +41,32 @@ struct Inner {
     /// For the cache and replication. The uploads of clients are charged to their pass.
     disk: Arc<Pool>,
     folder: PathBuf,
-    /// Unused pages, kept for reuse. Freeing them would use more memory: allocators retain memory that one thread allocated
-    /// and another one freed.
-    free: Mutex<Vec<Vec<u8>>>,
+    pages: PagePool,
+    /// For buffers beyond `memory`, and for reads over several connections.
+    spare: SpareMemory,
     metrics: Metrics,
 }
 
 impl Budget {
     /// `memory` and `disk` are limits in bytes, rounded down to pages. `folder` must be local; it is created if missing.
-    pub fn new(memory: usize, disk: usize, folder: PathBuf, metrics: Metrics) -> Self {
+    pub fn new(memory: usize, disk: usize, folder: PathBuf, spare: SpareMemory, metrics: Metrics) -> Self {
         let memory = Arc::new(Semaphore::new((memory / PAGE).clamp(1, Semaphore::MAX_PERMITS)));
         let disk = Pool::new(disk.max(BUFFER_MAX) as u64);
-        Self(Arc::new(Inner { memory, disk, folder, free: Mutex::default(), metrics }))
+        Self(Arc::new(Inner { memory, disk, folder, pages: PagePool::default(), spare, metrics }))
+    }
+
+    pub(super) fn spare_memory(&self) -> &SpareMemory {
+        &self.0.spare
+    }
+
+    /// The right to one page; `None` if none is free in time.
+    async fn take_permit(&self) -> Option<OwnedSemaphorePermit> {
+        let memory = self.0.memory.clone();
+        // This does not overtake waiting buffers: the semaphore gives returned pages to them first.
+        match memory.clone().try_acquire_owned() {
+            Ok(permit) => Some(permit),
+            Err(_) => tokio::time::timeout(MEMORY_WAIT, memory.acquire_owned()).await.ok()?.ok(),
+        }
     }
 
     /// The budget for writing an object. One of the archive has its own disk space, so that it waits for nobody.
@@ -78,7 +94,13 @@ impl Budget {
             page: None,
             leases: Vec::new(),
             spill: None,
+            spare: None,
         }
+    }
+
+    /// An empty buffer that needs neither the budget's own memory nor the disk. `None` if no memory is spare.
+    pub(super) fn spare_buffer(&self) -> Option<Buffer> {
+        Some(Buffer { spare: Some(self.0.spare.try_take(BUFFER_MAX as u64)?), ..self.buffer() })
     }
 }
 
@@ -128,34 +150,42 @@ impl<T> Drop for Lease<T> {
 
 /// A page in memory. It returns to the budget when the last reference to its bytes is dropped.
 struct Page {
-    memory: Vec<u8>,
+    /// `None` only while the page is dropped.
+    memory: Option<MmapMut>,
+    filled: usize,
     budget: Budget,
-    _lease: Lease<OwnedSemaphorePermit>,
+    /// A page of a spare buffer has no permit.
+    _lease: Lease<Option<OwnedSemaphorePermit>>,
 }
 
 impl Page {
-    fn new(permit: OwnedSemaphorePermit, budget: &Budget) -> Self {
-        let reused = budget.0.free.lock().pop();
-        let memory = reused.unwrap_or_else(|| Vec::with_capacity(PAGE));
-        Self { memory, budget: budget.clone(), _lease: Lease::new(permit, PAGE, &budget.0.metrics.buffered) }
+    fn new(permit: Option<OwnedSemaphorePermit>, budget: &Budget) -> io::Result<Self> {
+        let lease = Lease::new(permit, PAGE, &budget.0.metrics.buffered);
+        Ok(Self { memory: Some(budget.0.pages.take()?), filled: 0, budget: budget.clone(), _lease: lease })
     }
 
     fn room(&self) -> usize {
-        PAGE - self.memory.len()
+        PAGE - self.filled
+    }
+
+    /// `bytes` must fit.
+    fn append(&mut self, bytes: &[u8]) {
+        self.memory.as_deref_mut().unwrap_or_default()[self.filled..][..bytes.len()].copy_from_slice(bytes);
+        self.filled += bytes.len();
     }
 }
 
 impl AsRef<[u8]> for Page {
     fn as_ref(&self) -> &[u8] {
-        &self.memory
+        &self.memory.as_deref().unwrap_or_default()[..self.filled]
     }
 }
 
 impl Drop for Page {
     fn drop(&mut self) {
-        let mut memory = std::mem::take(&mut self.memory);
-        memory.clear();
-        self.budget.0.free.lock().push(memory);
+        if let Some(memory) = self.memory.take() {
+            self.budget.0.pages.put_back(memory);
+        }
     }
 }
 
@@ -171,6 +201,8 @@ pub(super) struct Buffer {
     /// Reserved disk space.
     leases: Vec<Lease<Charge>>,
     spill: Option<Spill>,
+    /// Set if spare memory covers all its pages.
+    spare: Option<parallel::Lease>,
 }
 
 /// Part of a buffer that did not fit into memory.
@@ -200,6 +232,7 @@ struct Frozen {
     length: usize,
     crc32c: u32,
     _leases: Vec<Lease<Charge>>,
+    _spare: Option<parallel::Lease>,
 }
 
 impl Payload {
@@ -225,6 +258,10 @@ impl Buffer {
         self.spill.is_some()
     }
 
+    pub(super) fn is_spare(&self) -> bool {
+        self.spare.is_some()
+    }
+
     /// Appends `bytes`; waits while the budget is exhausted.
     pub(super) async fn push(&mut self, mut bytes: Bytes) -> Result<(), Error> {
         self.crc32c = crc32c::crc32c_append(self.crc32c, &bytes);
@@ -232,10 +269,7 @@ impl Buffer {
         while !bytes.is_empty() && self.spill.is_none() {
             match self.page.as_mut().filter(|page| page.room() > 0) {
                 None => self.turn_page().await,
-                Some(page) => {
-                    let piece = bytes.split_to(bytes.len().min(page.room()));
-                    page.memory.extend_from_slice(&piece);
-                }
+                Some(page) => page.append(&bytes.split_to(bytes.len().min(page.room()))),
             }
         }
 
@@ -252,16 +286,12 @@ impl Buffer {
 
     /// Takes the next page, or starts to spill to disk if no page is free in time.
     async fn turn_page(&mut self) {
-        let memory = self.budget.0.memory.clone();
-        // This does not overtake waiting buffers: the semaphore gives returned pages to them first.
-        let permit = match memory.clone().try_acquire_owned() {
-            Ok(permit) => Some(permit),
-            Err(_) => tokio::time::timeout(MEMORY_WAIT, memory.acquire_owned()).await.ok().and_then(Result::ok),
-        };
+        let permit = if self.is_spare() { None } else { self.budget.take_permit().await };
         self.keep_page();
-        match permit {
-            Some(permit) => self.page = Some(Page::new(permit, &self.budget)),
-            None => self.spill = Some(Spill::default()),
+        let has_memory = self.is_spare() || permit.is_some();
+        self.page = has_memory.then(|| Page::new(permit, &self.budget).ok()).flatten();
+        if self.page.is_none() {
+            self.spill = Some(Spill::default());
         }
     }
 
@@ -305,8 +335,8 @@ impl Buffer {
                 self.segments.push(Segment::Memory(spill.pending.into()));
             }
         }
-        let Self { segments, length, leases, crc32c, .. } = self;
-        Payload(Arc::new(Frozen { segments, length, crc32c, _leases: leases }))
+        let Self { segments, length, leases, crc32c, spare, .. } = self;
+        Payload(Arc::new(Frozen { segments, length, crc32c, _leases: leases, _spare: spare }))
     }
 }
 
@@ -363,7 +393,8 @@ mod tests {
     async fn stalled_buffers_do_not_stop_others() {
         let folder = tempfile::tempdir().unwrap();
         let metrics = Metrics::default();
-        let budget = Budget::new(4 * PAGE, 64 * PAGE, folder.path().join("spill"), metrics.clone());
+        let budget =
+            Budget::new(4 * PAGE, 64 * PAGE, folder.path().join("spill"), SpareMemory::default(), metrics.clone());
         let mut stalled = Vec::new();
         for _ in 0..6 {
             let mut buffer = budget.buffer();
@@ -387,7 +418,7 @@ mod tests {
     #[tokio::test]
     async fn buffers_that_spill_never_wait_for_one_another() {
         let folder = tempfile::tempdir().unwrap();
-        let budget = Budget::new(PAGE, 32 * PAGE, folder.path().to_owned(), Metrics::default());
+        let budget = Budget::new(PAGE, 32 * PAGE, folder.path().to_owned(), SpareMemory::default(), Metrics::default());
         let fill = |budget: Budget| async move {
             let mut buffer = budget.buffer();
             for _ in 0..BUFFER_MAX / 65_536 {
@@ -405,7 +436,8 @@ mod tests {
     async fn uploads_that_fill_the_disk_space_hold_up_neither_another_caller_nor_the_archive() {
         use futures_util::FutureExt as _;
         let folder = tempfile::tempdir().unwrap();
-        let budget = Budget::new(PAGE, BUFFER_MAX, folder.path().to_owned(), Metrics::default());
+        let budget =
+            Budget::new(PAGE, BUFFER_MAX, folder.path().to_owned(), SpareMemory::default(), Metrics::default());
         let admission = flotilla_base::limits::Admission::new(None, 512 * PAGE as u64, 0);
         let [slow, other] = ["slow", "other"].map(|caller| {
             let pass = Pass::new(&admission, Class::Push, 0, None);
@@ -427,7 +459,8 @@ mod tests {
     #[tokio::test]
     async fn a_buffer_that_spills_lets_go_of_each_received_piece() {
         let folder = tempfile::tempdir().unwrap();
-        let budget = Budget::new(PAGE, BUFFER_MAX, folder.path().to_owned(), Metrics::default());
+        let budget =
+            Budget::new(PAGE, BUFFER_MAX, folder.path().to_owned(), SpareMemory::default(), Metrics::default());
         let mut buffer = budget.buffer();
         let mut sent = Vec::new();
 
@@ -443,22 +476,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pages_are_used_again() {
-        let budget = Budget::new(MEMORY_DEFAULT, SPILL_DEFAULT, "/nowhere".into(), Metrics::default());
-        for _ in 0..3 {
-            let mut buffer = budget.buffer();
-            for _ in 0..9 {
-                buffer.push(Bytes::from(vec![3; 300_000])).await.unwrap();
-            }
-            drop(buffer.freeze());
-            let free = budget.0.free.lock();
-            assert_eq!(free.iter().map(Vec::capacity).collect::<Vec<_>>(), [PAGE; 3]);
-        }
+    async fn a_spare_buffer_leaves_the_budget_to_others_and_returns_its_memory() {
+        let spare = SpareMemory::with_limit(BUFFER_MAX);
+        let budget = Budget::new(PAGE, BUFFER_MAX, "/nowhere".into(), spare, Metrics::default());
+        let mut buffer = budget.spare_buffer().unwrap();
+        buffer.push(Bytes::from(vec![3; BUFFER_MAX])).await.unwrap();
+        assert!(!buffer.has_spilled() && budget.0.memory.available_permits() == 1);
+
+        let payload = buffer.freeze();
+        assert!(budget.spare_buffer().is_none());
+        drop(payload);
+        assert!(budget.spare_buffer().is_some());
     }
 
     #[tokio::test]
     async fn a_buffer_in_memory_holds_its_bytes_and_their_checksum() {
-        let budget = Budget::new(MEMORY_DEFAULT, SPILL_DEFAULT, "/nowhere".into(), Metrics::default());
+        let budget =
+            Budget::new(MEMORY_DEFAULT, SPILL_DEFAULT, "/nowhere".into(), SpareMemory::default(), Metrics::default());
         let mut buffer = budget.buffer();
         let bytes = vec![3; 2 * PAGE + 1];
         buffer.push(Bytes::from(bytes.clone())).await.unwrap();

@@ -23,12 +23,14 @@ mod key;
 pub mod memory;
 mod metrics;
 mod open;
+mod page_pool;
 mod rejections;
 mod resumable;
 pub mod resume;
 pub mod s3;
 #[cfg(any(test, feature = "test-util"))]
 pub mod testing;
+mod whole;
 
 pub use budget::Budget;
 pub use key::{Key, KeyError};
@@ -37,10 +39,12 @@ pub use open::{check, open};
 pub use open::{check_driver, connect};
 pub use rejections::Rejection;
 pub use resumable::{ResumableHasher, StateError};
+pub use whole::read_objects;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
+use flotilla_client::parallel::SpareMemory;
+use futures_util::{StreamExt as _, stream, stream::BoxStream};
 use rustix::io::Errno;
 use std::{io, ops::Range, sync::Arc, time::Duration};
 
@@ -197,6 +201,11 @@ pub trait BlobStore: Send + Sync + 'static {
         self.read(key, range).await
     }
 
+    /// The memory for reading an object over several connections; `None` if that is no faster than one read.
+    fn memory_for_parallel_reads(&self) -> Option<SpareMemory> {
+        None
+    }
+
     /// The store that has the copies of this one's objects, if there is one.
     fn secondary(&self) -> Option<Arc<dyn BlobStore>> {
         None
@@ -319,13 +328,4 @@ pub trait ObjectWriter: Send {
 
     /// Aborts the write and removes its data.
     async fn abort(self: Box<Self>);
-}
-
-/// Streams several complete objects, one after the other. Each is given with its length.
-pub fn read_objects(store: Arc<dyn BlobStore>, objects: Vec<(Key, u64)>) -> ByteStream {
-    let read = move |(key, length)| {
-        let store = store.clone();
-        async move { store.read(&key, 0..length).await }
-    };
-    stream::iter(objects).then(read).try_flatten().boxed()
 }

@@ -6,6 +6,7 @@ use super::{
     fs, s3,
 };
 use flotilla_base::{config, lifecycle::Lifecycle};
+use flotilla_client::parallel::SpareMemory;
 use std::{path::PathBuf, sync::Arc};
 
 /// Opens the configured store. Upload buffers that do not fit into memory are written to `spill_dir`, a local directory.
@@ -15,13 +16,14 @@ pub async fn open(
     lifecycle: Lifecycle,
     metrics: Metrics,
     spill_dir: PathBuf,
+    spare: SpareMemory,
 ) -> Result<Arc<dyn BlobStore>, Error> {
     match &config.driver {
         config::Driver::Filesystem(driver) => {
             let store = fs::Filesystem::open(driver.root_directory.clone(), lifecycle, metrics).await?;
             Ok(Arc::new(store.leaving_room_for(spill_dir)))
         }
-        driver => connect(driver, lifecycle, metrics, spill_dir),
+        driver => connect(driver, lifecycle, metrics, spill_dir, spare),
     }
 }
 
@@ -31,8 +33,9 @@ pub fn connect(
     lifecycle: Lifecycle,
     metrics: Metrics,
     spill_dir: PathBuf,
+    spare: SpareMemory,
 ) -> Result<Arc<dyn BlobStore>, Error> {
-    let budget = Budget::new(budget::MEMORY_DEFAULT, budget::SPILL_DEFAULT, spill_dir.clone(), metrics.clone());
+    let budget = Budget::new(budget::MEMORY_DEFAULT, budget::SPILL_DEFAULT, spill_dir.clone(), spare, metrics.clone());
     Ok(match driver {
         config::Driver::Filesystem(driver) => {
             Arc::new(fs::Filesystem::at(&driver.root_directory, lifecycle, metrics)?.leaving_room_for(spill_dir))

@@ -43,7 +43,7 @@ impl Browser {
     }
 
     /// A chart may be blocked for a secret in its values. No caller is exempt from `blocked`.
-    async fn ensure_not_blocked(&self, grant: &Grant<Pull>, digest: Digest) -> Result<(), Error> {
+    pub(super) async fn ensure_not_blocked(&self, grant: &Grant<Pull>, digest: Digest) -> Result<(), Error> {
         let name = grant.repository().clone();
         let body = self.read(move |view| Ok(view.manifest_body(repository(view, &name)?.id, &digest)?)).await?;
 

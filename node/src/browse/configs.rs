@@ -14,18 +14,22 @@ use tokio::{
 /// Larger configs are not read.
 pub(super) const BYTES_MAX: u64 = 1 << 20;
 /// Number of configs that are read at the same time.
-const READING_MAX: usize = 8;
+const READING_MAX: usize = 16;
 /// Number of configs that wait to be read for lists.
 const WAITING_MAX: usize = 500;
 /// Number of platforms in memory.
 const KNOWN_MAX: usize = 25_000;
-/// Longest time for which a list waits for platforms. The reads continue afterwards.
-const LIST_WAIT: Duration = Duration::from_millis(200);
+/// Longest time for which a web page waits for platforms. The reads continue afterwards.
+const PAGE_WAIT: Duration = Duration::from_millis(200);
 /// Longest time for reading a config, with the wait for its turn.
 const READ_WAIT: Duration = Duration::from_secs(5);
 
 /// Platform of a config, once that was read.
 type Known = Arc<OnceCell<Option<String>>>;
+
+/// The store has not delivered a config in time.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Unread;
 
 pub(super) struct Configs {
     registry: Registry,
@@ -59,12 +63,14 @@ impl Configs {
         timeout(READ_WAIT, read).await.map_err(|_| Error::Busy)?
     }
 
-    /// Platforms of configs that the repository has, as far as they are known after a short wait.
+    /// Platforms of configs that the repository has, or an error for those that could not be read. A program waits for
+    /// all of them, but a web page only for a moment.
     pub(super) async fn platforms(
         self: &Arc<Self>,
         grant: &Grant<Pull>,
         configs: &[Option<Digest>],
-    ) -> Vec<Option<String>> {
+        is_page: bool,
+    ) -> Vec<Result<Option<String>, Unread>> {
         let cells: Vec<_> = configs.iter().map(|digest| digest.map(|digest| (digest, self.cell(digest)))).collect();
         let reads =
             cells.iter().flatten().filter(|(_, cell)| !cell.initialized()).cloned().filter_map(|(digest, cell)| {
@@ -77,8 +83,8 @@ impl Configs {
                 }))
             });
         let reads: Vec<_> = reads.collect();
-        _ = timeout(LIST_WAIT, join_all(reads)).await;
-        cells.into_iter().map(|cell| cell?.1.get()?.clone()).collect()
+        _ = timeout(if is_page { PAGE_WAIT } else { READ_WAIT }, join_all(reads)).await;
+        cells.into_iter().map(|cell| cell.map_or(Ok(None), |(_, cell)| cell.get().cloned().ok_or(Unread))).collect()
     }
 
     fn cell(&self, digest: Digest) -> Known {
@@ -104,7 +110,7 @@ mod tests {
     use tokio::time::Instant;
 
     #[tokio::test(start_paused = true)]
-    async fn a_list_gives_up_on_stalled_reads_long_before_a_single_read_does() {
+    async fn a_page_gives_up_on_stalled_reads_long_before_a_single_read_does() {
         let registry =
             Registry::new(Arc::new(LocalStore::new()), Arc::new(Memory::new()), Lifecycle::new(), Settings::default());
         let configs = Arc::new(Configs::new(registry));
@@ -115,7 +121,7 @@ mod tests {
         configs.reading.forget_permits(READING_MAX);
 
         let start = Instant::now();
-        assert_eq!(configs.platforms(&grant, &[Some(digest)]).await, [None]);
+        assert_eq!(configs.platforms(&grant, &[Some(digest), None], true).await, [Err(Unread), Ok(None)]);
         assert_eq!(start.elapsed(), Duration::from_millis(200));
 
         let start = Instant::now();

@@ -5,7 +5,9 @@ use super::{
     attached::{self, attached_to},
     configs,
     documents::{self, Manifest, Manifests},
-    last_pull, named, repository, resolve, tags_of, visible_indexes,
+    last_pull,
+    model::{self, Clues},
+    named, repository, resolve, tags_of, visible_indexes,
 };
 use crate::{
     auth::{Everything, Grant, Pull},
@@ -21,6 +23,13 @@ use futures_util::future::try_join_all;
 /// Number of layers that are shown.
 const LAYERS_MAX: usize = 64;
 
+/// The blobs that say more about a manifest.
+struct Blobs {
+    /// Of an image or a chart.
+    config: Option<Digest>,
+    model: Option<Clues>,
+}
+
 impl Browser {
     /// Describes an image. Of an index, it shows the manifest `platform`, or else the first one. With `everything`, it also counts
     /// the other repositories that have each layer. Without `sees_former_images`, a tag has no history.
@@ -35,7 +44,7 @@ impl Browser {
         let (name, reference) = (grant.repository().clone(), reference.clone());
         let registry = self.registry.clone();
         let read = self.read(move |view| {
-            let (mut image, config) =
+            let (mut image, blobs) =
                 describe(view, &name, &reference, platform, everything.is_some(), sees_former_images)?;
             let rules = registry.rules(view, name.as_str())?;
             match &reference {
@@ -50,9 +59,9 @@ impl Browser {
                     image.kept = rules.kept_untagged(view, (name.as_str(), &repository(view, &name)?), digest)?
                 }
             }
-            Ok((image, config))
+            Ok((image, blobs))
         });
-        let (mut image, config) = read.await?;
+        let (mut image, Blobs { config, model }) = read.await?;
         let parse = |bytes: &[u8]| (configs::platform(bytes), serde_json::from_slice(bytes).ok());
         // Without its config, the page shows the rest.
         if let Some((content, config)) = image.content.as_mut().zip(config)
@@ -66,6 +75,9 @@ impl Browser {
                 }));
             }
             content.config = config.map(|config| apply(config, &mut content.layers));
+        }
+        if let Some((content, clues)) = image.content.as_mut().zip(model) {
+            content.model = Some(Box::pin(self.model(grant, clues)).await);
         }
         if let Some(shown) = image.content.as_ref().and_then(|content| content.digest.parse().ok()) {
             image.trust = self.registry.trust().details(grant, shown).await?;
@@ -101,7 +113,7 @@ impl Browser {
     }
 }
 
-/// Everything that the metadata has, and the digest of the config.
+/// Everything that the metadata has, and the blobs with the rest.
 fn describe(
     view: &View,
     name: &RepositoryName,
@@ -109,7 +121,7 @@ fn describe(
     platform: Option<Digest>,
     sees_all: bool,
     sees_former_images: bool,
-) -> Result<(Image, Option<Digest>), Error> {
+) -> Result<(Image, Blobs), Error> {
     let id = repository(view, name)?.id;
     let digest = resolve(view, id, reference)?;
     let record = view.manifest(id, &digest)?.ok_or_else(|| Error::ManifestUnknown(reference.clone()))?;
@@ -166,7 +178,8 @@ fn describe(
         state: None,
     };
     let configured = shown.filter(|(_, manifest)| matches!(manifest.kind(), "image" | "chart"));
-    Ok((image, configured.and_then(|(_, manifest)| manifest.config.as_ref()?.digest())))
+    let config = configured.and_then(|(_, manifest)| manifest.config.as_ref()?.digest());
+    Ok((image, Blobs { config, model: shown.and_then(|(digest, manifest)| Clues::of(digest, manifest)) }))
 }
 
 fn add_history(view: &View, id: RepositoryId, tag: &Tag, image: &mut Image) -> Result<(), Error> {
@@ -186,11 +199,16 @@ fn content(view: &View, digest: &Digest, manifest: &Manifest, sees_all: bool) ->
     let mut layers = Vec::new();
     for part in manifest.parts().iter().take(LAYERS_MAX) {
         let Some(digest) = part.digest() else { continue };
-        let title = part.annotations.as_ref().and_then(|about| about.title.as_ref().or(about.predicate.as_ref()));
+        let predicate = part.annotations.as_ref().and_then(|about| about.predicate.as_ref());
+        let media_type = &part.media_type.0;
+        // Ollama's layers have no names, but each has a type of its own, such as `template`.
+        let path = part.path().or_else(|| media_type.strip_prefix("application/vnd.ollama.image."));
+        let file_name = path.and_then(|path| path.rsplit('/').next());
         layers.push(Layer {
             digest: digest.to_string(),
             size: part.size,
-            description: title.unwrap_or(&part.media_type).0.clone(),
+            description: path.unwrap_or(predicate.map_or(media_type, |predicate| &predicate.0)).to_owned(),
+            file_name: file_name.map(|name| format!("{name}{}", model::archive_ending(part))),
             other_repositories: if sees_all { Some(view.links_of(&digest)?.saturating_sub(1)) } else { None },
         });
     }
@@ -203,6 +221,8 @@ fn content(view: &View, digest: &Digest, manifest: &Manifest, sees_all: bool) ->
         layer_count: manifest.parts().len(),
         config_digest: manifest.config.as_ref().and_then(|config| config.digest()).map(|digest| digest.to_string()),
         config: None,
+        model: None,
+        client: manifest.client(),
     })
 }
 

@@ -88,7 +88,7 @@ impl Browser {
     /// Tags of a repository.
     pub(crate) async fn tags(&self, grant: &Grant<Pull>, selection: Selection) -> Result<Images, Error> {
         let name_bytes = grant.repository().as_str().len();
-        self.images(grant, move |view, id| {
+        self.images(grant, selection.is_page, move |view, id| {
             let (order, mut by_digest) = (selection.order(view)?, BTreeSet::new());
             if let Some(prefix) = selection.text.parse().ok().filter(|_| selection.is_page) {
                 for digest in view.manifests_like(id, &prefix)? {
@@ -126,14 +126,14 @@ impl Browser {
 
     /// Manifests that have no tag and belong to no other manifest, by digest. A page may be short although more follow.
     pub(crate) async fn untagged(&self, grant: &Grant<Pull>, selection: Selection) -> Result<Images, Error> {
-        self.images(grant, move |view, id| {
+        self.images(grant, selection.is_page, move |view, id| {
             Ok((selection.page(&|_| 0, &|after, limit| untagged(view, id, after, limit))?, Order::Name))
         })
         .await
     }
 
     /// Describes the tags or digests that `list` returns with their order.
-    async fn images<F>(&self, grant: &Grant<Pull>, list: F) -> Result<Images, Error>
+    async fn images<F>(&self, grant: &Grant<Pull>, is_page: bool, list: F) -> Result<Images, Error>
     where
         F: FnOnce(&View, RepositoryId) -> Result<(Page, Order), Error> + Send + 'static,
     {
@@ -143,7 +143,7 @@ impl Browser {
             let (id, mut manifests) = (found.id, Manifests::new(view, found.id));
             let (Page { names, next, place }, order) = list(view, id)?;
             let latest = "latest".parse().ok().map(|tag| view.tag(id, &tag)).transpose()?.flatten();
-            let latest = manifests.read(latest.map(|tagged| tagged.digest))?.map(|image| image.kind().to_owned());
+            let latest = manifests.read(latest.map(|tagged| tagged.digest))?.map(|image| image.client());
             let (mut images, mut configs, mut known) = (Vec::new(), Vec::new(), HashMap::new());
             for name in names {
                 let Some((tag, digest, pushed)) = row(view, id, name)? else { continue };
@@ -159,8 +159,9 @@ impl Browser {
             Ok((Images { repository: describe(view, &name, found)?, images, latest, order, next, place }, configs))
         });
         let (mut page, configs) = read.await?;
-        for (image, platform) in page.images.iter_mut().zip(self.configs.platforms(grant, &configs).await) {
-            image.platforms.extend(platform);
+        for (image, platform) in page.images.iter_mut().zip(self.configs.platforms(grant, &configs, is_page).await) {
+            image.platform_unknown = platform.is_err();
+            image.platforms.extend(platform.unwrap_or_default());
         }
         let states =
             try_join_all(page.images.iter().map(|image| self.state(grant, &image.digest, image.tag.as_deref())))
@@ -280,6 +281,8 @@ fn summarize(
         same_as: None,
         kind: "unknown".to_owned(),
         platforms: Vec::new(),
+        platform_unknown: false,
+        client: browse::Client::default(),
         size: None,
         attached: attached::kinds(manifests, &digest)?,
         pushed: pushed.clone(),
@@ -288,6 +291,7 @@ fn summarize(
     };
     let Some(manifest) = manifests.read(Some(digest))? else { return Ok((summary, None)) };
     manifest.kind().clone_into(&mut summary.kind);
+    summary.client = manifest.client();
     summary.platforms =
         manifest.platforms().filter_map(|child| child.platform.as_ref()?.name()).take(NAMED_MAX).collect();
     summary.size = match summary.platforms.is_empty() {

@@ -14,6 +14,7 @@ mod deletion;
 mod image;
 mod lists;
 mod marks;
+mod model;
 mod names;
 mod ranking;
 mod raw;

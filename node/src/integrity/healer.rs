@@ -63,7 +63,7 @@ impl Healer {
 
     /// Makes sure that the primary has an object with its length and its checksums. Returns false if no store has.
     pub(crate) async fn heal_object(&self, segment: &Segment) -> anyhow::Result<bool> {
-        match transfer::is_intact(&*self.primary, segment).await {
+        match transfer::is_intact(&self.primary, segment).await {
             Ok(true) => Ok(true),
             Ok(false) => self.copy_back(segment).await,
             // A new copy cures an object in a cold storage class.
@@ -169,7 +169,7 @@ impl Healer {
         }
 
         let key = key_of(segment)?;
-        match transfer::replace(&*secondary, &*self.primary, segment, &Rate::new(None)).await {
+        match transfer::replace(&secondary, &self.primary, segment, &Rate::new(None)).await {
             Ok(Copied::Done) => {}
             Ok(Copied::SourceLost) => return Ok(false),
             Err(error) => {

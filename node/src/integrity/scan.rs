@@ -132,7 +132,7 @@ impl<'a> Scan<'a> {
                 }
                 has_last_byte
             }
-            Depth::Content(_) => transfer::is_intact(&*self.store, segment).await?,
+            Depth::Content(_) => transfer::is_intact(&self.store, segment).await?,
         };
         Ok((!is_intact).then_some(Defect::Corrupt(key)))
     }
@@ -178,7 +178,7 @@ impl<'a> Scan<'a> {
     ) -> anyhow::Result<Option<Defect>> {
         let objects = segments.iter().map(|segment| Ok((key_of(segment)?, segment.length)));
         let objects: Vec<(Key, u64)> = objects.collect::<anyhow::Result<_>>()?;
-        let mut pieces = read_objects(self.store.clone(), objects.clone());
+        let mut pieces = read_objects(self.store.clone(), objects.clone(), rate.per_second());
         let mut hasher = Hasher::new(digest.algorithm());
         let mut renewal = Renewal::new(blob, segments);
         while let Some(piece) = pieces.next().await {

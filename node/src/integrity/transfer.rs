@@ -7,13 +7,14 @@ use crate::storage::diagnosis::diagnose;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use flotilla_base::rate::Rate;
-use flotilla_blobstore::{BlobStore, ByteStream, Error, Key, checksums::Check};
+use flotilla_blobstore::{BlobStore, ByteStream, Error, Key, checksums::Check, read_objects};
 use flotilla_proto::{
     metadata::OLD_TREE,
     oci::{Digest, Hasher},
     wire::metadata::Segment,
 };
 use futures_util::StreamExt as _;
+use std::sync::Arc;
 
 /// Number of objects that are copied at the same time.
 pub(crate) const COPIES: usize = 16;
@@ -38,8 +39,8 @@ enum Failure {
 
 /// Makes sure that `to` has the object.
 pub(crate) async fn copy(
-    from: &dyn BlobStore,
-    to: &dyn BlobStore,
+    from: &Arc<dyn BlobStore>,
+    to: &Arc<dyn BlobStore>,
     segment: &Segment,
     rate: &Rate,
 ) -> anyhow::Result<Copied> {
@@ -53,7 +54,7 @@ pub(crate) async fn copy(
             return Ok(if has_source { Copied::Done } else { Copied::SourceLost });
         }
         Some(_) => return replace(from, to, segment, rate).await,
-        None => abort_unfinished(to, &key).await,
+        None => abort_unfinished(&**to, &key).await,
     }
     let written = outcome(write(from, to, &key, segment, rate).await, from, segment).await?;
     Ok(if written.is_some() { Copied::Done } else { Copied::SourceLost })
@@ -62,8 +63,8 @@ pub(crate) async fn copy(
 /// Writes the object although `to` has one under its key. That one stays if the source is not intact. Fails unless `to` then
 /// returns the written bytes.
 pub(crate) async fn replace(
-    from: &dyn BlobStore,
-    to: &dyn BlobStore,
+    from: &Arc<dyn BlobStore>,
+    to: &Arc<dyn BlobStore>,
     segment: &Segment,
     rate: &Rate,
 ) -> anyhow::Result<Copied> {
@@ -76,7 +77,7 @@ pub(crate) async fn replace(
         to.delete(vec![key.clone()]).await.into_iter().try_for_each(|deleted| deleted.result)?;
     }
     if to.links() {
-        abort_unfinished(to, &key).await;
+        abort_unfinished(&**to, &key).await;
     }
     let written = outcome(write(from, to, &key, segment, rate).await, from, segment).await?;
     if written.is_none() {
@@ -90,15 +91,15 @@ pub(crate) async fn replace(
 }
 
 /// True if the store has the object with its length and its checksums.
-pub(crate) async fn is_intact(store: &dyn BlobStore, segment: &Segment) -> anyhow::Result<bool> {
+pub(crate) async fn is_intact(store: &Arc<dyn BlobStore>, segment: &Segment) -> anyhow::Result<bool> {
     Ok(crc_if_intact(store, segment).await?.is_some())
 }
 
 /// The CRC-32C of the whole object; `None` if the store lacks it, or has damaged it.
-async fn crc_if_intact(store: &dyn BlobStore, segment: &Segment) -> anyhow::Result<Option<u32>> {
+async fn crc_if_intact(store: &Arc<dyn BlobStore>, segment: &Segment) -> anyhow::Result<Option<u32>> {
     let key = key_of(segment)?;
     let read = async {
-        let mut source = Source::open(store, &key, segment).await?;
+        let mut source = Source::new(store, &key, segment, None);
         while source.next().await?.is_some() {}
         Ok(source.crc)
     };
@@ -115,14 +116,14 @@ pub(crate) fn key_of(segment: &Segment) -> anyhow::Result<Key> {
 /// Interprets the result of a read of `segment` from `source`: the CRC-32C of its bytes, or `None` if `source` has lost it.
 async fn outcome(
     result: Result<u32, Failure>,
-    source: &dyn BlobStore,
+    source: &Arc<dyn BlobStore>,
     segment: &Segment,
 ) -> anyhow::Result<Option<u32>> {
     let crc = match result {
         Ok(crc) => Ok(Some(crc)),
         Err(Failure::Corrupt) => Ok(None),
         Err(Failure::Source(error)) => {
-            diagnose(source, &[(key_of(segment)?, segment.length)], error).await.map(|_| None)
+            diagnose(&**source, &[(key_of(segment)?, segment.length)], error).await.map(|_| None)
         }
         Err(Failure::Target(error)) => Err(error),
     };
@@ -139,18 +140,21 @@ pub(crate) async fn abort_unfinished(store: &dyn BlobStore, key: &Key) {
 
 /// Returns the CRC-32C of the written bytes.
 async fn write(
-    from: &dyn BlobStore,
-    to: &dyn BlobStore,
+    from: &Arc<dyn BlobStore>,
+    to: &Arc<dyn BlobStore>,
     key: &Key,
     segment: &Segment,
     rate: &Rate,
 ) -> Result<u32, Failure> {
-    let mut source = Source::open(from, key, segment).await?;
+    let mut source = Source::new(from, key, segment, rate.per_second());
+    // No write begins for an object that the source lacks.
+    let mut next = source.next().await?;
     let mut writer = to.writer(key.clone()).await.map_err(Failure::Target)?;
     let pour = async {
-        while let Some(piece) = source.next().await? {
+        while let Some(piece) = next.take() {
             rate.pay(piece.len() as u64).await;
             writer.write(piece).await.map_err(Failure::Target)?;
+            next = source.next().await?;
         }
         Ok(source.crc)
     };
@@ -175,16 +179,16 @@ struct Source {
 }
 
 impl Source {
-    async fn open(store: &dyn BlobStore, key: &Key, segment: &Segment) -> Result<Self, Failure> {
-        let (check, range) = Check::new(segment, 0..segment.length);
+    fn new(store: &Arc<dyn BlobStore>, key: &Key, segment: &Segment, rate: Option<u64>) -> Self {
+        let (check, _) = Check::new(segment, 0..segment.length);
         let digest = segment.key.strip_prefix(OLD_TREE).and_then(Key::old_digest).filter(|_| segment.crcs.is_empty());
-        Ok(Self {
-            pieces: store.read(key, range).await.map_err(Failure::Source)?,
+        Self {
+            pieces: read_objects(store.clone(), vec![(key.clone(), segment.length)], rate),
             left: segment.length,
             check,
             crc: 0,
             digest: digest.map(|digest| (digest, Hasher::new(digest.algorithm()))),
-        })
+        }
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Failure> {

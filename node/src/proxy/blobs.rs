@@ -3,6 +3,7 @@
 use super::{
     Error, Image, Proxy,
     downloads::{Incoming, Phase},
+    ranges::Shortcut,
 };
 use crate::{
     auth::{Grant, Pull},
@@ -17,7 +18,7 @@ use std::{
     ops::Range,
     sync::{Arc, Weak},
 };
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use uuid::Uuid;
 
 /// Number of attempts to find a blob that was just stored.
@@ -41,7 +42,8 @@ pub(crate) struct Arriving {
     size: u64,
     attempt: Uuid,
     pub(super) spool: Weak<Spool>,
-    phase: watch::Receiver<Phase>,
+    pub(super) since: Instant,
+    pub(super) phase: watch::Receiver<Phase>,
     is_likely_to_stay: bool,
 }
 
@@ -121,7 +123,7 @@ impl Proxy {
             let asked = phase.wait_for(|phase| !matches!(phase, Phase::Asked)).await.map(|phase| phase.clone());
             match asked {
                 Ok(Phase::Arriving(incoming) | Phase::NotStored(incoming, _)) => {
-                    let Incoming { size, spool, attempt } = incoming;
+                    let Incoming { size, spool, attempt, since } = incoming;
                     let (proxy, grant, spool) = (self.clone(), grant.clone(), Arc::downgrade(&spool));
                     return Ok(Blob::Arriving(Arriving {
                         proxy,
@@ -131,6 +133,7 @@ impl Proxy {
                         size,
                         attempt,
                         spool,
+                        since,
                         phase,
                         is_likely_to_stay: can_store && !self.0.downloads.has_just_ended(&key),
                     }));
@@ -167,7 +170,12 @@ impl Arriving {
 
     /// Reads the bytes `range`, which must lie within the size. They come while they arrive.
     pub(crate) fn read(&self, range: Range<u64>) -> ByteStream {
-        let reader = Reader { arriving: self.clone(), range, rest: None };
+        self.read_with(range, None)
+    }
+
+    /// The same, but `shortcut` supplies the bytes that the download's file cannot supply soon.
+    pub(super) fn read_with(&self, range: Range<u64>, shortcut: Option<Shortcut>) -> ByteStream {
+        let reader = Reader { arriving: self.clone(), range, shortcut, rest: None };
         let next = |mut reader: Reader| async move {
             let bytes = reader.next().await?;
             Ok::<_, blobstore::Error>(bytes.map(|bytes| (bytes, reader)))
@@ -200,6 +208,7 @@ impl Arriving {
 struct Reader {
     arriving: Arriving,
     range: Range<u64>,
+    shortcut: Option<Shortcut>,
     rest: Option<ByteStream>,
 }
 
@@ -211,15 +220,28 @@ impl Reader {
         if self.range.is_empty() {
             return Ok(None);
         }
-        if let Some(spool) = self.arriving.spool.upgrade()
-            && let Some(bytes) = spool.read(self.range.start, self.range.end).await?
+        let mut bytes = self.next_by_shortcut().await;
+        if bytes.is_none()
+            && let Some(spool) = self.arriving.spool.upgrade()
         {
+            bytes = spool.read(self.range.start, self.range.end).await?;
+        }
+        // The file may have lost them just now.
+        if bytes.is_none() {
+            bytes = self.next_by_shortcut().await;
+        }
+        if let Some(bytes) = bytes {
             self.range.start += bytes.len() as u64;
             return Ok(Some(bytes));
         }
+
         let opened = self.arriving.rest(self.range.clone()).await;
         let rest = self.rest.insert(opened.map_err(|error| of_the_store(self.arriving.digest, error))?);
         rest.next().await.transpose()
+    }
+
+    async fn next_by_shortcut(&mut self) -> Option<Bytes> {
+        self.shortcut.as_mut()?.next(&self.arriving, &self.range).await
     }
 }
 

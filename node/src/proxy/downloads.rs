@@ -12,6 +12,7 @@ use super::{Error, Image, Kind, Proxy, nodes::ArrivingAtNode};
 use crate::registry::{self, Body, BodyError, Committed};
 use bytes::Bytes;
 use flotilla_blobstore::fs::spool::{Spool, Writer};
+use flotilla_client::parallel::Limits;
 use flotilla_metadata::state::keys::Table;
 use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Digest, RepositoryName};
@@ -63,6 +64,8 @@ pub(super) struct Incoming {
     pub(super) size: u64,
     pub(super) spool: Arc<Spool>,
     pub(super) attempt: Uuid,
+    /// The time at which the bytes of this attempt began to arrive.
+    pub(super) since: Instant,
 }
 
 type Key = (RepositoryName, Digest);
@@ -205,15 +208,16 @@ impl Download<'_> {
             (None, None) => upstream.head_blob(image, &digest).await?,
         };
         let metrics = &self.proxy.0.parts.metrics;
-        let mut source: Source<'_> = stream::try_unfold(blob, |mut blob| async move {
-            let bytes = match blob.chunk().await {
-                Ok(bytes) => bytes,
-                Err(error) => return Err(upstream.broke_off(image, &digest, &error).await),
-            };
-            metrics.pulled(Kind::Blob, bytes.as_ref().map_or(0, Bytes::len) as u64);
-            Ok::<_, Error>(bytes.map(|bytes| (bytes, blob)))
-        })
-        .boxed();
+        let pieces = if upstream.counts_requests() && blob.storage_url().is_none() {
+            blob.into_pieces()
+        } else {
+            let memory = self.proxy.0.parts.registry.settings().spare_memory.clone();
+            blob.into_parallel_pieces(Limits { memory, rate: None })
+        };
+        let mut source: Source<'_> = pieces
+            .inspect_ok(|bytes| metrics.pulled(Kind::Blob, bytes.len() as u64))
+            .or_else(|error| async move { Err(upstream.broke_off(image, &digest, &error).await) })
+            .boxed();
         let attempt = Uuid::new_v4();
         let upload = self.upload(size, attempt).await?;
         let received = self.receive(size, attempt, &mut source).await;
@@ -277,7 +281,12 @@ impl Download<'_> {
 
         let begun = self.begun.as_mut().filter(|begun| begun.size == size);
         let begun = begun.ok_or_else(|| Error::Wrong(upstream.name.clone()))?;
-        self.phase.send_replace(Phase::Arriving(Incoming { size, spool: begun.writer.spool().clone(), attempt }));
+        self.phase.send_replace(Phase::Arriving(Incoming {
+            size,
+            spool: begun.writer.spool().clone(),
+            attempt,
+            since: Instant::now(),
+        }));
         Ok(begun)
     }
 

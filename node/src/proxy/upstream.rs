@@ -195,6 +195,11 @@ impl Upstream {
         self.state.lock().remaining == Some(0)
     }
 
+    /// True if the registry has stated how many requests it still permits.
+    pub(super) fn counts_requests(&self) -> bool {
+        self.state.lock().remaining.is_some()
+    }
+
     /// Longest wait for the registry if the cache can answer instead.
     pub(super) fn patience(&self) -> Duration {
         if self.is_failing() { Duration::ZERO } else { CHECK_MAX }

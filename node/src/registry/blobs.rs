@@ -97,9 +97,10 @@ impl Registry {
     }
 
     /// Reads whole objects from the store, past the cache and without their checksums. The caller must compare a digest.
-    pub(super) fn read_segments(&self, segments: &[wire::Segment]) -> Result<ByteStream, Error> {
+    /// `rate` has the bytes per second to which it limits itself.
+    pub(super) fn read_segments(&self, segments: &[wire::Segment], rate: Option<u64>) -> Result<ByteStream, Error> {
         let objects = segments.iter().map(|segment| Ok((key(segment)?, segment.length)));
-        Ok(blobstore::read_objects(self.0.blobs.clone(), objects.collect::<Result<_, Error>>()?))
+        Ok(blobstore::read_objects(self.0.blobs.clone(), objects.collect::<Result<_, Error>>()?, rate))
     }
 
     /// The first `bytes` of a blob, or all if it has fewer.

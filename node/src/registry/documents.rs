@@ -3,7 +3,10 @@
 
 use super::Error;
 use flotilla_metadata::{View, query::RepositoryId};
-use flotilla_proto::oci::{Digest, content::Kind};
+use flotilla_proto::{
+    browse::Client,
+    oci::{Digest, content::Kind},
+};
 use serde::{
     Deserialize, Deserializer,
     de::{self, IgnoredAny, MapAccess, SeqAccess, Visitor},
@@ -123,7 +126,10 @@ pub(crate) struct Descriptor {
 #[serde(default)]
 pub(crate) struct Annotations {
     #[serde(rename = "org.opencontainers.image.title")]
-    pub(crate) title: Option<Text>,
+    title: Option<Text>,
+    /// ModelPack and Docker's models name their files with this one.
+    #[serde(rename = "org.cncf.model.filepath")]
+    model_path: Option<Text>,
     #[serde(rename = "in-toto.io/predicate-type", alias = "predicateType")]
     pub(crate) predicate: Option<Text>,
     /// BuildKit lists provenance and SBOM beside the platforms, with this annotation.
@@ -184,6 +190,12 @@ impl Descriptor {
         self.digest.0.parse().ok()
     }
 
+    /// The path of the file that this layer has.
+    pub(crate) fn path(&self) -> Option<&str> {
+        let annotations = self.annotations.as_ref()?;
+        Some(&annotations.model_path.as_ref().or(annotations.title.as_ref())?.0)
+    }
+
     /// Digest of the image that this manifest of an index describes.
     pub(crate) fn attests(&self) -> Option<&str> {
         Some(&self.annotations.as_ref()?.attests.as_ref()?.0)
@@ -200,6 +212,25 @@ impl Manifest {
 
     pub(crate) fn kind(&self) -> &'static str {
         self.kind.as_str()
+    }
+
+    /// The program that fetches its content.
+    pub(crate) fn client(&self) -> Client {
+        let layers = &self.layers.items;
+        let has_type = |word: &str| {
+            let mut types = layers.iter().chain(&self.config).map(|part| part.media_type.0.as_str());
+            self.artifact_type().contains(word) || types.any(|media_type| media_type.contains(word))
+        };
+        let has_title = |layer: &Descriptor| layer.annotations.as_ref().is_some_and(|about| about.title.is_some());
+        match self.kind {
+            Kind::Image => Client::Docker,
+            Kind::Chart => Client::Helm,
+            _ if has_type("vnd.ollama.") => Client::Ollama,
+            _ if has_type("vnd.docker.ai.") => Client::DockerModel,
+            _ if has_type("vnd.cncf.model.") => Client::Modctl,
+            _ if layers.is_empty() || layers.iter().any(has_title) => Client::Oras,
+            _ => Client::OrasCopy,
+        }
     }
 
     /// The layer with an SBOM, which may be inside an attestation.

@@ -36,6 +36,11 @@ impl UploadHasher {
         Self::Fast(Hasher::new(algorithm))
     }
 
+    /// For bytes that are hashed later. Its result means nothing.
+    pub(super) fn none() -> Self {
+        Self::Verified(Digest::of(Algorithm::Sha256, b""))
+    }
+
     fn update(&mut self, bytes: &[u8]) {
         match self {
             Self::Resumable(hasher) => hasher.update(bytes),
@@ -106,7 +111,7 @@ impl Registry {
         }
 
         let segments = self.0.metadata.view()?.segments(session.id.as_bytes(), record.segments)?;
-        let mut pieces = self.read_segments(&segments)?;
+        let mut pieces = self.read_segments(&segments, None)?;
 
         let mut hasher = ResumableHasher::new(algorithm);
         while let Some(piece) = pieces.try_next().await? {

@@ -90,9 +90,14 @@ impl Merges<'_> {
         self.registry.0.merge_queue.blobs.lock().pop_front()
     }
 
-    /// Copies a blob into one object, and swaps that in. The bytes pass through `throttle`. Returns false if there was nothing to
-    /// do, or if another node does it.
-    pub(crate) async fn run(&self, digest: Digest, throttle: impl FnOnce(Body) -> Body) -> Result<bool, Error> {
+    /// Copies a blob into one object, and swaps that in. The bytes pass through `throttle`, which keeps them to `rate`. Returns
+    /// false if there was nothing to do, or if another node does it.
+    pub(crate) async fn run(
+        &self,
+        digest: Digest,
+        rate: Option<u64>,
+        throttle: impl FnOnce(Body) -> Body,
+    ) -> Result<bool, Error> {
         let Some(segments) = self.segments_to_merge(digest).await? else { return Ok(false) };
         let Some(id) = next_session_id(&self.registry.metadata().view()?, &segments[0])? else { return Ok(false) };
 
@@ -102,7 +107,7 @@ impl Merges<'_> {
         if !store_has_urls {
             return Ok(false);
         }
-        let body = throttle(self.registry.read_segments(&segments)?.map_err(BodyError::from).boxed());
+        let body = throttle(self.registry.read_segments(&segments, rate)?.map_err(BodyError::from).boxed());
 
         let repository: RepositoryName = SESSION_REPOSITORY.parse().expect("the name is valid");
         let grant = Grant::of_operator(repository, None);

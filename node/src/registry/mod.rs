@@ -20,9 +20,11 @@ mod damage;
 mod deletion;
 mod descriptions;
 pub(crate) mod documents;
+mod early_chunks;
 mod error;
 mod guards;
 mod hashing;
+mod large_pulls;
 mod manifests;
 mod merge;
 pub(crate) mod missed;
@@ -51,6 +53,7 @@ pub(crate) use catalog::Page;
 pub(crate) use catalog::list_in_scope;
 pub(crate) use deletion::{Deletion, Initiator};
 pub(crate) use error::{Body, BodyError, Error};
+pub(crate) use large_pulls::LargePull;
 pub(crate) use manifests::{Condition, LayerUrls, Manifest, NewManifest, StoredManifest};
 pub(crate) use manifests::{foreign_layers, put_command};
 pub(crate) use pulls::Puller;
@@ -97,6 +100,7 @@ struct Inner {
     /// Has a reservation for each upload that hashes on another thread.
     hash_buffers: buffers::TransferPool,
     merge_queue: merge::MergeQueue,
+    large_pulls: large_pulls::LargePulls,
     rules: retention::Latest,
     threads: Threads,
     pulls: PullTracker,
@@ -141,6 +145,7 @@ impl Registry {
             rechecks,
             hash_buffers: hashing::buffer_pool(),
             merge_queue: merge::MergeQueue::default(),
+            large_pulls: large_pulls::LargePulls::default(),
             rules: retention::Latest::default(),
             threads: Threads::new(),
             pulls: PullTracker::default(),

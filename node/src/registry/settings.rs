@@ -3,6 +3,7 @@
 use super::{LayerUrls, Upstreams};
 use flotilla_base::config::{Config, Network};
 use flotilla_blobstore::blobcache::BlobCache;
+use flotilla_client::parallel::SpareMemory;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 /// A signature rounds its start down to a whole second, so a very short-lived URL could expire before the client follows it.
@@ -17,6 +18,8 @@ pub(crate) struct Settings {
     pub upstreams: Option<Arc<dyn Upstreams>>,
     /// Copies of blobs on this node, if the store is slower than its disk.
     pub blob_cache: Option<Arc<BlobCache>>,
+    /// For the further connections of large transfers.
+    pub spare_memory: SpareMemory,
     /// True if manifests, tags and blobs may be deleted.
     pub delete: bool,
     /// True if manifests and tags record who changed them, also while events are off.
@@ -25,6 +28,10 @@ pub(crate) struct Settings {
     pub redirect: bool,
     /// Size in bytes up to which a node sends a blob itself. That costs less than a signed URL and a second request.
     pub redirect_above: u64,
+    /// True if a range with a stated end may be redirected, too.
+    pub redirects_closed_ranges: bool,
+    /// True if a node sends some large layers itself, although it could redirect them.
+    pub sends_large_layers: bool,
     /// Networks of the clients that can reach the store; `None` for all.
     pub redirect_networks: Option<Vec<Network>>,
     /// True if an index may list manifests that the repository does not hold.
@@ -65,6 +72,9 @@ impl Default for Settings {
             delete: false,
             redirect: true,
             redirect_above: 0,
+            redirects_closed_ranges: true,
+            sends_large_layers: false,
+            spare_memory: SpareMemory::default(),
             redirect_networks: None,
             sparse_indexes: false,
             layer_urls: LayerUrls::default(),
@@ -113,6 +123,8 @@ impl Settings {
             actors: config.web.ui.is_enabled() || config.web.api.is_enabled(),
             redirect: storage.redirect,
             redirect_above: storage.redirect_above.0,
+            redirects_closed_ranges: storage.has_redirect_size,
+            sends_large_layers: !storage.has_redirect_rules,
             redirect_networks: storage.redirect_networks.clone(),
             sparse_indexes: validation.sparse_indexes,
             layer_urls: LayerUrls { allow: validation.allowed_urls.clone(), deny: validation.denied_urls.clone() },

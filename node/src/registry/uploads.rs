@@ -12,7 +12,7 @@ use super::{
 use crate::auth::{Everything, Grant, Pull, Push};
 use bytes::Bytes;
 use flotilla_blobstore::{Key, ObjectWriter, checksums::Sums};
-use flotilla_metadata::{RequestInfo, clock::millis};
+use flotilla_metadata::{RequestInfo, View, clock::millis};
 use flotilla_proto::{
     metadata::changes::{CancelOutcome, ChunkOutcome, CommitOutcome, MountOutcome},
     oci::{Algorithm, Digest, RepositoryName},
@@ -139,10 +139,7 @@ impl Registry {
     async fn open_new_session(&self, grant: &Grant<Push>, id: Uuid, algorithm: Algorithm) -> Result<Session, Error> {
         self.begin_session_if_allowed(grant, id, algorithm).await?;
         // No barrier is needed: this node has already applied the command that opened the session.
-        match self.session_in(&self.0.metadata.view()?, grant, id)? {
-            SessionState::Open(session) => Ok(session),
-            SessionState::Committed(_) | SessionState::Unknown => Err(Error::UploadUnknown(id)),
-        }
+        self.open_session_in(&self.0.metadata.view()?, grant, id)
     }
 
     /// Writes content of the registry itself to the store. Returns the command that commits it.
@@ -409,10 +406,16 @@ impl Registry {
             Ok(written) => Error::Internal(format!("object {key} has {written} bytes instead of {length}")),
             Err(error) => Error::NotStored(error),
         };
+        self.discard(segment).await;
+        Err(error)
+    }
+
+    /// Records an object that no session has as garbage.
+    pub(super) async fn discard(&self, segment: wire::Segment) {
+        let key = segment.key.clone();
         if let Err(error) = self.change(wire::DiscardObject { segment: Some(segment) }).await {
             warn!(object.key = %key, %error, "could not record a failed write as garbage; the sweep will find it");
         }
-        Err(error)
     }
 
     /// Runs the work after the last byte of the body in its own task, and waits for the result as long as a request may wait.
@@ -430,13 +433,17 @@ impl Registry {
     }
 
     pub(super) async fn open_session(&self, grant: &Grant<Push>, id: Uuid) -> Result<Session, Error> {
-        match self.session_in(&self.view().await?, grant, id)? {
+        self.open_session_in(&self.view().await?, grant, id)
+    }
+
+    pub(super) fn open_session_in(&self, view: &View, grant: &Grant<Push>, id: Uuid) -> Result<Session, Error> {
+        match self.session_in(view, grant, id)? {
             SessionState::Open(session) => Ok(session),
             SessionState::Committed(_) | SessionState::Unknown => Err(Error::UploadUnknown(id)),
         }
     }
 
-    fn session_in(&self, view: &flotilla_metadata::View, grant: &Grant<Push>, id: Uuid) -> Result<SessionState, Error> {
+    fn session_in(&self, view: &View, grant: &Grant<Push>, id: Uuid) -> Result<SessionState, Error> {
         let name = grant.repository();
         if let Some(record) = view.session(id.as_bytes())? {
             if record.repository != name.as_str() {

@@ -11,6 +11,7 @@ use flotilla_base::config::ReplicationRule;
 use flotilla_client::{
     self as client,
     http::Settings,
+    parallel::Limits,
     registry::SITE,
     transfer::{Copier, Error, Remote, Route, Source as _, Target},
 };
@@ -119,7 +120,12 @@ impl Link {
     }
 
     pub(super) fn remote(&self) -> Remote {
-        Remote::new(self.client.clone(), &self.rule.remote.url)
+        self.remote_with(self.client.clone())
+    }
+
+    fn remote_with(&self, client: client::Registry) -> Remote {
+        let limits = Limits { memory: self.sites.registry().settings().spare_memory.clone(), rate: self.rule.rate };
+        Remote::new(client, &self.rule.remote.url).with_limits(limits).sending_in_parallel()
     }
 
     pub(super) fn course(self: &Arc<Self>, pairings: Pairings, restored_wall: u64) -> Result<Course, Error> {
@@ -140,7 +146,7 @@ impl Link {
             copier = copier.allowing_gaps();
             let client = self.client.with_header(SITE, &format!("{} {}", theirs.id, theirs.epoch))?;
             let site = Site { replicated: Some(replicated(theirs)), ..self.other_site()? };
-            End::new(Arc::new(Remote::new(client, &rule.remote.url)), Metadata::Site(site), prefix)
+            End::new(Arc::new(self.remote_with(client)), Metadata::Site(site), prefix)
         };
         let here = End::local(&self.sites, rule, own);
         let (source, target) = if is_push { (here, there) } else { (there, here) };

@@ -25,6 +25,7 @@ pub(crate) mod homes;
 mod job;
 mod link;
 mod local;
+mod order;
 mod promotion;
 mod queue;
 mod report;

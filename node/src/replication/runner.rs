@@ -15,9 +15,10 @@ use super::{
     job::Job,
     link::{Course, Link},
     local,
+    order::{Order, Turn},
     queue::{Attempt, Queue, TASKS_MAX},
     selection::Selection as _,
-    sync::Outcome,
+    sync::{Outcome, Pair},
 };
 use anyhow::ensure;
 use async_trait::async_trait;
@@ -51,11 +52,10 @@ pub(super) const TICK: Duration = Duration::from_millis(200);
 const IDLE_SAVE: Duration = Duration::from_secs(1);
 /// Longest wait for the log of the former leader.
 const BARRIER_WAIT: Duration = Duration::from_secs(5);
-/// Number of copies that run at once, and of comparisons.
-const COPIES: usize = 4;
+/// Number of copies that run at once: with another site, and with another kind of registry, which may limit its requests.
+const COPIES: usize = 32;
+const FOREIGN_COPIES: usize = 16;
 const COMPARISONS: usize = 2;
-/// The changes of a repository arrive in their order, except that one which takes longer than this may be overtaken.
-const HEAD_START: Duration = Duration::from_secs(1);
 /// Time for which the number of the rule's tags is used.
 const COUNT_LIFE: Duration = Duration::from_secs(60);
 const REASON_CHARS_MAX: usize = 400;
@@ -82,6 +82,7 @@ struct RuleRun<'a> {
     attempts: JoinSet<(Attempt, Result<Found, Error>)>,
     /// The jobs of these attempts, with their starts.
     running: HashMap<Job, Instant>,
+    order: Order,
     tags: Option<Counted>,
     /// Number of deletions that wait for an operator.
     stopped_deletes: u64,
@@ -163,6 +164,7 @@ impl<'a> RuleRun<'a> {
             queue: Queue::of(view.tasks(link.rule.name())?).counting_images(link.rule.follows_source_deletions()),
             attempts: JoinSet::new(),
             running: HashMap::new(),
+            order: Order::default(),
             tags: None,
             stopped_deletes: 0,
             now: view.cluster()?,
@@ -218,25 +220,25 @@ impl<'a> RuleRun<'a> {
         while let Some(course) = self.course.clone() {
             let comparisons = self.running.keys().filter(|job| job.is_comparison()).count();
             let may_compare = comparisons < COMPARISONS && self.queue.len() < TASKS_MAX * 3 / 4;
-            let may_copy = self.running.len() - comparisons < COPIES && !pauses_imports;
-            let is_busy = |job: &Job| {
-                self.running.iter().any(|(other, began)| {
-                    !other.is_comparison() && other.repository() == job.repository() && began.elapsed() < HEAD_START
-                })
-            };
+            let copies_max = if course.is_foreign() { FOREIGN_COPIES } else { COPIES };
+            let may_copy = self.running.len() - comparisons < copies_max && !pauses_imports;
             let may_begin = |job: &Job| {
                 let has_room = match job {
                     Job::Check => false,
                     Job::CopyAccess => true,
                     Job::ListRepositories | Job::Compare(_) => may_compare,
-                    Job::Sync(..) => may_copy && !is_busy(job),
+                    Job::Sync(..) => may_copy,
                 };
                 has_room && !self.running.contains_key(job)
             };
             let Some(attempt) = self.queue.next(stops_deletes, may_begin) else { return };
             self.running.insert(attempt.job.clone(), Instant::now());
+            let turn = match &attempt.job {
+                Job::Sync(repository, _) => Some(self.order.line_up(repository)),
+                _ => None,
+            };
             self.attempts.spawn(async move {
-                let found = work(&course, &attempt, stops_deletes).await;
+                let found = work(&course, &attempt, turn, stops_deletes).await;
                 for warning in course.copier.take_warnings() {
                     warn!("replication {}: {warning}", course.rule().name());
                 }
@@ -387,7 +389,12 @@ fn cut(reason: &str) -> String {
     reason.chars().take(REASON_CHARS_MAX).collect()
 }
 
-async fn work(course: &Course, Attempt { job, task, .. }: &Attempt, stops_deletes: bool) -> Result<Found, Error> {
+async fn work(
+    course: &Course,
+    Attempt { job, task, .. }: &Attempt,
+    turn: Option<Turn>,
+    stops_deletes: bool,
+) -> Result<Found, Error> {
     Ok(match job {
         Job::ListRepositories if course.is_foreign() => Found::Repositories(course.list().await?),
         Job::ListRepositories | Job::Check => Found::Outcome(Outcome::Done),
@@ -396,7 +403,10 @@ async fn work(course: &Course, Attempt { job, task, .. }: &Attempt, stops_delete
             Found::Differences(name.clone(), course.pair(name)?.compare_foreign(task).await?)
         }
         Job::Compare(name) => Found::Differences(name.clone(), course.pair(name)?.compare_sites().await?),
-        Job::Sync(name, reference) => Found::Outcome(course.pair(name)?.sync(reference, task, stops_deletes).await?),
+        Job::Sync(name, reference) => {
+            let pair = Pair { turn: turn.as_ref(), ..course.pair(name)? };
+            Found::Outcome(pair.sync(reference, task, stops_deletes).await?)
+        }
     })
 }
 

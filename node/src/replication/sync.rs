@@ -7,6 +7,7 @@
 use super::{
     decision::{Action, Case, Newer, subject_of},
     link::{Course, Metadata, Place},
+    order::Turn,
     selection::Selection as _,
     site::Site,
 };
@@ -45,6 +46,8 @@ pub(super) struct Pair<'a> {
     pub(super) course: &'a Course,
     pub(super) source: Place<'a>,
     pub(super) target: Place<'a>,
+    /// Set for a job that changes the target.
+    pub(super) turn: Option<&'a Turn>,
 }
 
 /// An item as both ends have it now.
@@ -65,7 +68,12 @@ pub(super) fn digest_of(item: &Item) -> Result<Digest, Error> {
 
 impl Course {
     pub(super) fn pair(&self, repository: &RepositoryName) -> Result<Pair<'_>, Error> {
-        Ok(Pair { course: self, source: self.source.place(repository)?, target: self.target.place(repository)? })
+        Ok(Pair {
+            course: self,
+            source: self.source.place(repository)?,
+            target: self.target.place(repository)?,
+            turn: None,
+        })
     }
 }
 
@@ -137,6 +145,12 @@ impl Pair<'_> {
         task: &wire::Task,
         stops_deletes: bool,
     ) -> Result<Outcome, Error> {
+        // What a deletion or an attachment does depends on the changes before it. An image can be copied in the meantime.
+        let may_be_attachment = matches!(reference, Reference::Tag(tag) if named_after(tag.as_str()).is_some());
+        if task.deleted_wall.is_some() || may_be_attachment {
+            self.wait_for_turn().await;
+        }
+
         for _ in 0..DECISIONS_MAX {
             match self.decide_and_act(reference, task, stops_deletes).await {
                 // A client has set the tag at the target while the image was on its way.
@@ -145,6 +159,12 @@ impl Pair<'_> {
             }
         }
         Err(Error::Taken)
+    }
+
+    async fn wait_for_turn(&self) {
+        if let Some(turn) = self.turn {
+            turn.wait().await;
+        }
     }
 
     async fn decide_and_act(
@@ -206,6 +226,7 @@ impl Pair<'_> {
     fn reversed(&self) -> Self {
         Self {
             course: self.course,
+            turn: None,
             source: Place { name: self.target.name.clone(), ..self.target },
             target: Place { name: self.source.name.clone(), ..self.source },
         }
@@ -297,7 +318,9 @@ impl Pair<'_> {
         };
         let is_referrers_list =
             is_attachment && tagging.is_some_and(|it| digest_in_referrers_tag(it.tag.as_str()).is_some());
-        match self.copy_and_tag(&facts, tagging, task.pulled_wall).await {
+        let copied = self.copy_and_tag(&facts, tagging, task.pulled_wall).await;
+        self.turn.inspect(|turn| turn.end());
+        match copied {
             Err(Error::NoPlatform) => return Ok(Outcome::Reported(NO_PLATFORM)),
             Err(Error::Registry(error))
                 if error.has_code("UNTRUSTED") && tagging.is_none() && !self.course.rule().failover =>
@@ -340,6 +363,7 @@ impl Pair<'_> {
         }
 
         let Some(tagging) = tagging else { return Ok(()) };
+        self.wait_for_turn().await;
         let expected = digest_of(&facts.target).ok();
         if let Metadata::Site(_) = self.target.end.metadata {
             return route.target.compare_and_set_tag(route.to, &document, tagging, expected).await;

@@ -320,7 +320,7 @@ impl Session<'_> {
     async fn copy_object(&self, segment: Segment, rate: &Rate) -> anyhow::Result<Outcome> {
         let healer = &self.node.healer;
         let is_live = || anyhow::Ok(healer.live_object(&segment.key)?.is_some());
-        let copy = || transfer::copy(&*self.pair.primary, &*self.pair.secondary, &segment, rate);
+        let copy = || transfer::copy(&self.pair.primary, &self.pair.secondary, &segment, rate);
 
         if is_live()? && copy().await? == Copied::Done {
             self.node.metrics.copied.inc_by(segment.length);

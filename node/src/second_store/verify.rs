@@ -77,13 +77,13 @@ impl Backups for SecondaryStore {
         let mut damaged = Vec::new();
         for segment in segments {
             // Without checksums, only the digest of the whole blob shows damage.
-            if segment.crcs.is_empty() || !transfer::is_intact(&*claim.store, segment).await? {
+            if segment.crcs.is_empty() || !transfer::is_intact(&claim.store, segment).await? {
                 damaged.push(segment);
             }
         }
 
         for segment in damaged {
-            if transfer::replace(&**self.stores.current(), &*claim.store, segment, rate).await? == Copied::SourceLost {
+            if transfer::replace(self.stores.current(), &claim.store, segment, rate).await? == Copied::SourceLost {
                 return Ok(Copied::SourceLost);
             }
         }

@@ -14,9 +14,9 @@ use crate::{
 };
 use anyhow::Context as _;
 use flotilla_base::{
-    config::{Config, Limits, Reloadable},
+    config::{Config, Reloadable},
     lifecycle::{Lifecycle, Readiness},
-    limits::{self, Admission},
+    limits,
     workers::Supervisor,
 };
 use flotilla_blobstore::blobcache::{self, BlobCache};
@@ -45,7 +45,8 @@ impl Node {
 
         let blob_cache = build_blob_cache(&config, &lifecycle, metrics)?;
         let upstreams = Arc::<CurrentNames>::default();
-        let settings = Settings { blob_cache, ..Settings::of(&config, Some(upstreams.clone())) };
+        let spare_memory = opened.admission.memory_for_parallel_transfers();
+        let settings = Settings { blob_cache, spare_memory, ..Settings::of(&config, Some(upstreams.clone())) };
         let registry = Registry::new(outage.content(), opened.stores.serving(), lifecycle.clone(), settings);
 
         let supervisor = build_supervisor(&lifecycle, &raft, metrics);
@@ -57,7 +58,9 @@ impl Node {
         };
         let remotes = opener.open(config.clone(), None)?;
 
-        let admission = build_admission(&config, &raft, metrics);
+        let admission = opened.admission.clone();
+        raft.serve_load(admission.clone());
+        metrics.register_collector(Box::new(limits::Metrics(admission.clone())));
         let secondary = SecondaryStore::new(&config, raft.clone(), opened.monitors.clone(), outage.clone(), metrics);
 
         let access =
@@ -144,13 +147,4 @@ fn build_supervisor(lifecycle: &Lifecycle, raft: &Arc<RaftStore>, metrics: &mut 
     let raft = raft.clone();
     let is_leader = Arc::new(move || raft.is_leader());
     Supervisor::new(lifecycle.clone(), is_leader, metrics).reporting_to(problems)
-}
-
-fn build_admission(config: &Config, raft: &RaftStore, metrics: &mut MetricsRegistry) -> Arc<Admission> {
-    let Limits { memory, spill, requests, .. } = config.limits;
-    let admission = Admission::new(memory.map(|memory| memory.0), spill.0, requests);
-
-    raft.serve_load(admission.clone());
-    metrics.register_collector(Box::new(limits::Metrics(admission.clone())));
-    admission
 }

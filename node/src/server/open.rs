@@ -17,6 +17,7 @@ use flotilla_base::{
     config::{Config, Driver, HttpTls, LetsEncrypt, ServerCertificate},
     files::Refusal,
     lifecycle::Lifecycle,
+    limits::Admission,
 };
 use flotilla_blobstore::{self as blobstore, BlobStore};
 use flotilla_raft as raft;
@@ -37,6 +38,7 @@ pub(super) struct Opened {
     pub(super) audit: Option<Audit>,
     /// Socket that is bound to the ops address.
     pub(super) ops: Option<TcpSocket>,
+    pub(super) admission: Arc<Admission>,
     pub(super) public: listen::Taken,
     pub(super) tls: Option<tls::Acceptor>,
     /// Set if the cluster orders the certificate of the public address.
@@ -69,10 +71,13 @@ impl Opened {
         let spill = config.data_dir.join("spill");
         fs::create_dir_all(&spill).with_context(|| format!("cannot create {}", spill.display()))?;
         let blob_metrics = blobstore::Metrics::register(registry, config.storage.driver.metrics_name());
-        let storage = blobstore::open(&config.storage, lifecycle.clone(), blob_metrics.clone(), spill)
+        let limits = config.limits;
+        let admission = Admission::new(limits.memory.map(|memory| memory.0), limits.spill.0, limits.requests);
+        let spare = admission.memory_for_parallel_transfers();
+        let storage = blobstore::open(&config.storage, lifecycle.clone(), blob_metrics.clone(), spill, spare.clone())
             .await
             .context("blob store")?;
-        let stores = Stores::open(config, storage, lifecycle, &blob_metrics).await?;
+        let stores = Stores::open(config, storage, lifecycle, &blob_metrics, &spare).await?;
         let blobs = stores.primary();
         info!("storing blobs in {}, and metadata in {}", blobs.describe(), config.data_dir.display());
         if config.backup.is_none() {
@@ -99,6 +104,7 @@ impl Opened {
         let access_log = AccessLog::open(config.log.access_log).context("log.accesslog")?;
         Ok((
             Self {
+                admission,
                 monitors,
                 stores,
                 blobs,

@@ -5,7 +5,7 @@
 //! A member breaks a response off if its upstream has sent wrong bytes. Continuing that response would complete it, so the digest of a
 //! whole blob is checked here, too.
 //!
-//! A member's bytes are relayed without being shared if a small range lies far ahead of an upstream download (a lazy
+//! A member's bytes are relayed without being shared if a range lies far ahead of an upstream download (a lazy
 //! pull), if the cluster has no leader, or if a download of the same layer has just failed, had wrong bytes or could
 //! not be stored. Repeating a client's request counts as another pull.
 

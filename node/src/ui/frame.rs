@@ -5,7 +5,10 @@ use super::{
     words::{count, duration, short},
 };
 use crate::trust::report::is_link;
-use flotilla_proto::{browse::Named, metadata::QUOTA_WARNING_PERCENT};
+use flotilla_proto::{
+    browse::{Client, Named},
+    metadata::QUOTA_WARNING_PERCENT,
+};
 use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::{sync::Arc, time::Duration};
@@ -211,15 +214,25 @@ impl Frame {
         html! { a href={ (self.path(repository)) (suffix(tag.as_deref(), digest)) } { (label(tag.as_deref(), digest)) } }
     }
 
-    /// Command that pulls content of this kind. `suffix` is `:tag` or `@digest`.
-    pub(super) fn pull(&self, kind: &str, repository: &str, suffix: &str) -> String {
+    /// Command that fetches content with this client. `suffix` is `:tag` or `@digest`.
+    pub(super) fn pull(&self, client: Client, repository: &str, suffix: &str) -> String {
         let name = format!("{}/{repository}", self.host);
-        match (kind, suffix.strip_prefix(':')) {
-            ("image" | "unknown", _) => format!("docker pull {name}{suffix}"),
+        let folder = repository.rsplit('/').next().unwrap_or(repository);
+        match (client, suffix.strip_prefix(':')) {
+            (Client::Docker, _) => format!("docker pull {name}{suffix}"),
+            (Client::DockerModel, _) => format!("docker model pull {name}{suffix}"),
             // Helm writes the plus of a version as an underscore.
-            ("chart", Some(tag)) => format!("helm pull oci://{name} --version {}", tag.replace('_', "+")),
-            ("chart", None) => format!("helm pull oci://{name}{suffix}"),
-            _ => format!("oras pull {name}{suffix}"),
+            (Client::Helm, Some(tag)) => format!("helm pull oci://{name} --version {}", tag.replace('_', "+")),
+            (Client::Helm, None) => format!("helm pull oci://{name}{suffix}"),
+            (Client::Modctl, Some(_)) => {
+                format!("modctl pull {name}{suffix} && modctl extract {name}{suffix} --output {folder}")
+            }
+            // Ollama takes only HOST/NAMESPACE/MODEL. It would look for a shorter name in its own registry.
+            (Client::Ollama, Some(_)) if repository.matches('/').count() == 1 => format!("ollama pull {name}{suffix}"),
+            (Client::Oras, _) => format!("oras pull {name}{suffix}"),
+            (Client::Modctl | Client::Ollama | Client::OrasCopy, _) => {
+                format!("oras copy --to-oci-layout {name}{suffix} {folder}")
+            }
         }
     }
 }

@@ -3,12 +3,12 @@
 use super::{
     Frame, findings,
     frame::{command, label, suffix, tab},
-    trust,
+    markdown, trust,
     words::{ago, by, command_line, count, number, pull, short, size},
 };
 use crate::{browse::Document, trust::report::is_link};
 use flotilla_client::text::visible;
-use flotilla_proto::browse::{Config, Content, Image};
+use flotilla_proto::browse::{Config, Content, Image, Model};
 
 use maud::{Markup, html};
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub(crate) fn page(frame: &Frame, image: &Image) -> Markup {
                     @if let Some(state) = &image.state { (trust::marks(state)) }
                 }
             }
-            (command(&frame.pull(kind, name, &suffix)))
+            (command(&frame.pull(shown.map(|shown| shown.client).unwrap_or_default(), name, &suffix)))
         }
         @if !image.platforms.is_empty() {
             nav.tabs aria-label="Platforms" { @for platform in &image.platforms {
@@ -53,7 +53,11 @@ pub(crate) fn page(frame: &Frame, image: &Image) -> Markup {
                     p.card.text { a href=(frame.path(&format!("-/chart/{name}@{digest}"))) { "View chart README and values" } }
                 }
                 @if let Some(shown) = shown {
+                    @if let Some(model) = &shown.model { (model_facts(model)) }
                     (layers(frame, name, shown))
+                    @if let Some(card) = shown.model.as_ref().and_then(|model| model.card.as_ref()) {
+                        section.card { h2 { "Model card" } (markdown::render(card)) }
+                    }
                     @if let Some(config) = &shown.config {
                         @if kind == "image" { (runs(config)) }
                         (pairs("Labels", &config.labels))
@@ -137,7 +141,7 @@ fn layers(frame: &Frame, repository: &str, content: &Content) -> Markup {
     let hidden = content.layer_count - content.layers.len();
     html! {
         section.card {
-            h2 { "Layers " span.soft { (number(content.layer_count as u64)) " · " (size(content.size)) } }
+            h2 { (if content.model.is_some() { "Files " } else { "Layers " }) span.soft { (number(content.layer_count as u64)) " · " (size(content.size)) } }
             ol.layers { @for layer in &content.layers { li {
                 div {
                     code { (layer.description) }
@@ -145,7 +149,7 @@ fn layers(frame: &Frame, repository: &str, content: &Content) -> Markup {
                         code { (short(&layer.digest)) }
                         @if let Some(others @ 1..) = layer.other_repositories { " · also in " (count(others, "other repository")) }
                         @if !matches!(content.kind.as_str(), "image" | "build cache") {
-                            " · " a href=(download(frame, repository, &layer.digest)) download=(short(&layer.digest)) { "Download" }
+                            " · " a href=(download(frame, repository, &layer.digest)) download=(layer.file_name.as_deref().unwrap_or(short(&layer.digest))) { "Download" }
                         }
                     }
                 }
@@ -156,6 +160,21 @@ fn layers(frame: &Frame, repository: &str, content: &Content) -> Markup {
             } } }
             @if hidden > 0 { p.bar.soft { "and " (count(hidden as u64, "more layer")) } }
         }
+    }
+}
+
+fn model_facts(model: &Model) -> Markup {
+    let rows = [
+        ("Format", &model.format),
+        ("Architecture", &model.architecture),
+        ("Parameters", &model.parameters),
+        ("Quantization", &model.quantization),
+    ];
+    html! {
+        section.card { h2 { "Model" } dl {
+            @for (name, value) in rows { @if !value.is_empty() { dt { (name) } dd { (value) } } }
+            dt { "License" } dd { @if model.license.is_empty() { span.soft { "not stated" } } @else { (model.license) } }
+        } }
     }
 }
 

@@ -7,7 +7,7 @@ use super::{
     words::{ago, by, count, number, pull, quota_size, short, size, until, usage_size},
 };
 use crate::browse::Selection;
-use flotilla_proto::browse::{Holders, Images, Marks, Order, Place, Repositories, Repository, Summary, Trash};
+use flotilla_proto::browse::{Client, Holders, Images, Marks, Order, Place, Repositories, Repository, Summary, Trash};
 use maud::{Markup, html};
 
 /// Number of platforms that a row names.
@@ -221,9 +221,9 @@ pub(crate) fn tags(frame: &Frame, selection: &Selection, list: &Images) -> Marku
     };
     let columns = [(TAG, Order::Name), ("Size", Order::Size), ("Pushed", Order::Pushed), ("Last pull", Order::Pulled)]
         .map(|(text, order)| pages.column(text, order));
-    let latest = list.latest.as_ref().map(|kind| (kind, ":latest".to_owned()));
-    let first = list.images.first().map(|first| (&first.kind, suffix(first.tag.as_deref(), &first.digest)));
-    let pull = latest.or(first).map(|(kind, suffix)| frame.pull(kind, pages.page, &suffix));
+    let latest = list.latest.map(|client| (client, ":latest".to_owned()));
+    let first = list.images.first().map(|first| (first.client, suffix(first.tag.as_deref(), &first.digest)));
+    let pull = latest.or(first).map(|(client, suffix)| frame.pull(client, pages.page, &suffix));
     let all = list.place.as_ref().filter(|place| !place.more && selection.text.is_empty());
     let folded = all.map_or(0, |place| list.repository.tags.saturating_sub(place.total as u64));
     let content = html! {
@@ -261,7 +261,7 @@ fn images(pages: &Pages<'_>, tools: &Markup, [first, size, pushed, pulled]: &[Ma
             @if list.images.is_empty() {
                 p.text { @if list.next.is_some() { "No matches yet. Continue on the next page." } @else { "No images found." } }
             } @else {
-                table data-start=(frame.pull("image", name, "")) {
+                table data-start=(frame.pull(Client::Docker, name, "")) {
                     thead { tr {
                         @if frame.deletes {
                             th.tight scope="col" {

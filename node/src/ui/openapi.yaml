@@ -404,7 +404,8 @@ components:
         digest: {type: string}
         same_as: {type: [string, 'null'], description: 'Another tag of the manifest that sorts before this one.'}
         kind: {$ref: '#/components/schemas/Kind'}
-        platforms: {type: array, items: {type: string}, description: 'Up to 20. Empty if the config was not read within 200 ms.'}
+        platforms: {type: array, items: {type: string}, description: 'Up to 20.'}
+        platform_unknown: {type: boolean, description: 'Present and true if the blob store has not delivered the config, which has the platform, within 5 s.'}
         size: {type: [integer, 'null'], description: 'Size of the layers and config of the first platform.'}
         attached: {type: array, items: {$ref: '#/components/schemas/Kind'}, description: 'Distinct kinds of attached artifacts.'}
         pushed: {$ref: '#/components/schemas/Stamp'}
@@ -674,6 +675,17 @@ components:
         layer_count: {type: integer}
         config_digest: {type: [string, 'null']}
         config: {oneOf: [{$ref: '#/components/schemas/Config'}, {type: 'null'}], description: 'Null if it cannot be read or is larger than 1 MiB.'}
+        model: {$ref: '#/components/schemas/Model'}
+    Model:
+      description: What a machine learning model states about itself. What it does not state is empty.
+      type: object
+      required: [format, architecture, parameters, quantization, license]
+      properties:
+        format: {type: string}
+        architecture: {type: string}
+        parameters: {type: string}
+        quantization: {type: string}
+        license: {type: string}
     Layer:
       description: A layer.
       type: object
@@ -681,7 +693,7 @@ components:
       properties:
         digest: {type: string}
         size: {type: integer}
-        description: {type: string, description: 'The command that created it, its title or its media type.'}
+        description: {type: string, description: 'The command that created it, its file name or its media type.'}
         other_repositories: {type: [integer, 'null'], description: 'Null unless the caller may pull from all repositories.'}
     Config:
       description: Config of an image or chart.

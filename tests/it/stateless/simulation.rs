@@ -31,8 +31,14 @@ async fn a_thousand_machines_need_a_small_multiple_of_the_time_of_one() {
 
     assert!((1.0..1.95).contains(&equal.slowdown) && (1.0..1.1).contains(&equal.copies), "{table}");
     assert!((1.0..1.3).contains(&uneven.slowdown) && (1.0..1.1).contains(&uneven.copies), "{table}");
-    // With failures, the copies vary from 1.0 to 1.7 between seeds.
-    assert!((1.0..2.05).contains(&failing.slowdown) && (1.0..1.8).contains(&failing.copies), "{table}");
+    assert!((1.0..2.05).contains(&failing.slowdown), "{table}");
+
+    // With failures, the copies vary widely between seeds.
+    let mut copies = failing.copies;
+    for seed in [2, 3] {
+        copies += rows_of(&simulate(&format!("--mebibytes 256 --seed {seed}")).await)[3].copies;
+    }
+    assert!((1.0..1.5).contains(&(copies / 3.0)), "{copies} in three rollouts");
 }
 
 #[tokio::test]

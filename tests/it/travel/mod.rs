@@ -9,6 +9,8 @@ mod harbor;
 mod healing;
 mod homes;
 mod hosts;
+mod large_layers;
+mod many_images;
 mod mirrors;
 mod rules;
 mod services;

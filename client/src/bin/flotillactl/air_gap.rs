@@ -2,24 +2,28 @@
 
 use crate::{
     Node,
-    copy::{Job, Platforms, label, resolve, route, with_default},
+    copy::{Listed, Platforms, classify, label, needs_own_copy, resolve, route, with_default},
     endpoint::{self, Endpoint},
+    job::{Job, TagTerms},
     output::{self, Usage},
 };
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use flotilla_client::{
     text,
-    transfer::{self, Copier, Error, Layout, Name, Remote, Source as _, UNPACKED_BYTES_MAX},
+    transfer::{self, Copier, Document, Error, Layout, Name, Remote, Source as _, UNPACKED_BYTES_MAX},
 };
 use flotilla_proto::metadata::UNKNOWN_PUSH_TIME;
-use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag, attachment, cosign};
+use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag, cosign};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
 use std::{
-    collections::{BTreeSet, HashMap, HashSet, hash_map::Entry},
+    collections::{BTreeSet, HashMap, HashSet},
     path::{Path, PathBuf},
     process::ExitCode,
+    sync::Arc,
 };
+use tokio::sync::OnceCell;
 
 const INVENTORY_BYTES_MAX: u64 = 256 << 20;
 /// Number of requests that `inventory` sends at the same time.
@@ -83,40 +87,30 @@ pub(crate) struct Inventory {
     repositories: Vec<String>,
 }
 
+/// The first copy that needs the connection opens it.
+type LazyRemote = Arc<OnceCell<Remote>>;
+
 /// One connection for each repository, because a login can be for a namespace.
 #[derive(Default)]
 struct Remotes {
-    open: HashMap<(Endpoint, RepositoryName), Remote>,
+    open: Mutex<HashMap<(Endpoint, RepositoryName), LazyRemote>>,
     for_pushes: bool,
 }
 
 impl Remotes {
-    async fn get(&mut self, endpoint: &Endpoint, repository: &RepositoryName) -> anyhow::Result<&Remote> {
-        Ok(match self.open.entry((endpoint.clone(), repository.clone())) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                let remote = endpoint.open(repository).await?;
-                new.insert(if self.for_pushes { remote.for_pushes() } else { remote })
-            }
-        })
+    async fn get(&self, endpoint: &Endpoint, repository: &RepositoryName) -> anyhow::Result<Remote> {
+        let cell = self.open.lock().entry((endpoint.clone(), repository.clone())).or_default().clone();
+        let remote = cell.get_or_try_init(|| endpoint.open(repository)).await?.clone();
+        Ok(if self.for_pushes { remote.for_pushes() } else { remote })
     }
 }
 
 /// An image to export.
 struct Chosen {
     endpoint: Endpoint,
-    from: Name,
+    from: Listed,
+    /// Its name in the file.
     name: Name,
-    /// Set if `--all-tags` has found the tag, and it attaches something to this image.
-    subject: Option<Digest>,
-}
-
-/// The image to which a tag attaches its target; `None` for the tag of an image.
-async fn subject_of(source: &Remote, name: &Name, tag: &Tag) -> anyhow::Result<Option<Digest>> {
-    if attachment::digest_in_referrers_tag(tag.as_str()).is_none() {
-        return Ok(cosign::subject(tag.as_str()));
-    }
-    Ok(source.manifest(&name.repository, resolve(source, name).await?).await?.subject_under(tag))
 }
 
 /// What the arguments of `export` name.
@@ -132,13 +126,14 @@ struct SignatureRepository {
     has_tags: bool,
 }
 
-async fn choose(images: &[String], all_tags: bool, sources: &mut Remotes) -> anyhow::Result<Selection> {
+async fn choose(images: &[String], all_tags: bool, sources: &Remotes) -> anyhow::Result<Selection> {
     let mut chosen = Vec::new();
     let mut signature_repositories = Vec::new();
     for written in images {
         let (endpoint, from) = endpoint::image(written)?;
         if !all_tags || from.reference.is_some() {
-            chosen.push(Chosen { endpoint, from: with_default(from), name: label(written)?, subject: None });
+            let from = Listed { name: with_default(from), subject: None };
+            chosen.push(Chosen { endpoint, from, name: label(written)? });
             continue;
         }
         let source = sources.get(&endpoint, &from.repository).await?;
@@ -146,20 +141,16 @@ async fn choose(images: &[String], all_tags: bool, sources: &mut Remotes) -> any
         let tags = tags.with_context(|| format!("{from} does not exist, or has no tag"))?;
 
         let has_tags = !tags.is_empty();
-        let mut has_image = false;
-        for tag in tags {
-            let name = Name { reference: Some(Reference::Tag(tag.clone())), ..from.clone() };
-            // If the tag cannot be read, its export reports that.
-            let subject = subject_of(source, &name, &tag).await.unwrap_or_default();
-            has_image |= subject.is_none();
-            chosen.push(Chosen { endpoint: endpoint.clone(), from: name.clone(), name, subject });
-        }
+        let tags = classify(&source, &from, tags).await;
+        let has_image = tags.iter().any(|tag| tag.subject.is_none());
+        let choose = |tag: Listed| Chosen { endpoint: endpoint.clone(), name: tag.name.clone(), from: tag };
+        chosen.extend(tags.into_iter().map(choose));
         if !has_image {
             signature_repositories.push(SignatureRepository { endpoint, name: from, has_tags });
         }
     }
     // Most attachments come with their images, so these go first.
-    chosen.sort_by_key(|image| image.subject.is_some());
+    chosen.sort_by_key(|image| image.from.subject.is_some());
 
     let mut hosts = HashMap::new();
     for Chosen { name, .. } in &chosen {
@@ -174,40 +165,67 @@ async fn choose(images: &[String], all_tags: bool, sources: &mut Remotes) -> any
 
 impl SignatureRepository {
     /// Its referrers of these images, named by digest. Fails if it has nothing at all to export.
-    async fn referrers(&self, images: &BTreeSet<Digest>, source: &Remote) -> anyhow::Result<Vec<Name>> {
+    async fn referrers(&self, images: &BTreeSet<Digest>, source: &Remote) -> anyhow::Result<Vec<Chosen>> {
         let mut referrers = Vec::new();
         for image in images {
             referrers.extend(source.referrers(&self.name.repository, *image).await?);
         }
         ensure!(self.has_tags || !referrers.is_empty(), "it has no tag, and no signature of the other images");
-        let name_of = |digest| Name { reference: Some(Reference::Digest(digest)), ..self.name.clone() };
-        Ok(referrers.into_iter().map(name_of).collect())
+        let choose = |digest| {
+            let name = Name { reference: Some(Reference::Digest(digest)), ..self.name.clone() };
+            Chosen { endpoint: self.endpoint.clone(), from: Listed { name: name.clone(), subject: None }, name }
+        };
+        Ok(referrers.into_iter().map(choose).collect())
     }
 }
 
-/// Copies `from` into the layout under `name`, and notes the result in `job`. Fails only at Ctrl-C.
-async fn export_image(
-    job: &mut Job,
-    source: anyhow::Result<&Remote>,
-    from: &Name,
-    export: &transfer::Export,
-    name: &Name,
-) -> anyhow::Result<()> {
-    export.name_after(name.host.clone());
-    let copy = async {
-        let (source, repository) = (source?, &name.repository);
-        let route = route(source, repository, export, repository);
-        let document = job.copy(route, resolve(source, from).await?, name, false).await?;
-        name.reference.iter().for_each(|reference| export.list(repository, reference.clone(), &document));
-        Ok(document.digest)
-    };
-    // Without this, the temporary file would stay.
-    let result = tokio::select! {
-        result = copy => result,
-        _ = tokio::signal::ctrl_c() => return Err(anyhow!("interrupted")),
-    };
-    job.note(name, result);
-    Ok(())
+/// An export that is being written.
+struct Exporter {
+    job: Job,
+    sources: Remotes,
+    file: transfer::Export,
+    has_all_platforms: bool,
+}
+
+impl Exporter {
+    /// Copies images into the layout, and notes the results in the job. Fails only at Ctrl-C.
+    async fn add(&mut self, images: &[Chosen]) -> anyhow::Result<()> {
+        let go_together = |one: &Chosen, other: &Chosen| {
+            one.name.host == other.name.host && one.from.subject.is_some() == other.from.subject.is_some()
+        };
+        for images in images.chunk_by(go_together) {
+            self.file.name_after(images[0].name.host.clone());
+            // Without this, the temporary file would stay.
+            let results = tokio::select! {
+                results = self.job.run_all(images.iter().map(|image| self.copy(image))) => results,
+                _ = tokio::signal::ctrl_c() => return Err(anyhow!("interrupted")),
+            };
+
+            // Only now, so that the index has the order of the command.
+            for (Chosen { name, .. }, result) in images.iter().zip(results) {
+                let Some(result) = result.transpose() else { continue };
+                if let Some((reference, document)) = name.reference.clone().zip(result.as_ref().ok()) {
+                    self.file.list(&name.repository, reference, document);
+                }
+                self.job.note(name, result.map(|document| document.digest));
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` for an attachment that needs no copy.
+    async fn copy(&self, Chosen { endpoint, from, name }: &Chosen) -> anyhow::Result<Option<Document>> {
+        let repository = &name.repository;
+        let source = self.sources.get(endpoint, repository).await?;
+        if !needs_own_copy(&self.job, &source, from, self.has_all_platforms).await {
+            return Ok(None);
+        }
+
+        let digest = resolve(&source, &from.name).await?;
+        let unnamed = Name { reference: None, ..name.clone() };
+        let route = route(&source, repository, &self.file, repository);
+        self.job.copy(route, digest, &unnamed, TagTerms::default()).await.map(Some)
+    }
 }
 
 fn read_inventory(path: &Path) -> anyhow::Result<Vec<(RepositoryName, Digest)>> {
@@ -229,43 +247,28 @@ pub(crate) async fn export(node: &Node, command: Export) -> anyhow::Result<ExitC
     let Export { images, output: path, all_tags, platforms, without } = command;
     ensure!(path.as_os_str() != "-", Usage("name a file: the archive is not written in order".to_owned()));
     let delivered = without.as_deref().map(read_inventory).transpose()?.unwrap_or_default();
-    let mut sources = Remotes::default();
-    let Selection { images, signature_repositories } = choose(&images, all_tags, &mut sources).await?;
+    let sources = Remotes::default();
+    let Selection { images, signature_repositories } = choose(&images, all_tags, &sources).await?;
     let is_folder = path.is_dir() || path.to_string_lossy().ends_with(std::path::is_separator);
     let export =
         if is_folder { transfer::Export::to_folder(&path).await? } else { transfer::Export::to_tar(&path).await? };
-    let export = export.without(delivered);
     let has_all_platforms = platforms.are_all();
-    let mut job = Job::new(platforms.copier());
-    for Chosen { endpoint, from, name, subject } in images {
-        if let Some(image) = subject {
-            let source = sources.get(&endpoint, &from.repository).await?;
-            let is_of_other_platform = async || {
-                !has_all_platforms
-                    && matches!(source.resolve(&from.repository, &Reference::Digest(image)).await, Ok(Some(_)))
-            };
-            if job.has_visited(&from.repository, image) || is_of_other_platform().await {
-                continue;
-            }
-        }
+    let mut exporter =
+        Exporter { job: Job::new(platforms.copier()), sources, file: export.without(delivered), has_all_platforms };
+    exporter.add(&images).await?;
 
-        export_image(&mut job, sources.get(&endpoint, &from.repository).await, &from, &export, &name).await?;
-    }
-
-    let exported = job.all_visited();
+    let exported = exporter.job.all_visited();
     for repository in signature_repositories {
-        let source = sources.get(&repository.endpoint, &repository.name.repository).await?;
-        match repository.referrers(&exported, source).await {
-            Ok(referrers) => {
-                for name in referrers {
-                    export_image(&mut job, Ok(source), &name, &export, &name).await?;
-                }
-            }
-            Err(error) => job.note(&repository.name, Err(error)),
+        let source = exporter.sources.get(&repository.endpoint, &repository.name.repository).await?;
+        match repository.referrers(&exported, &source).await {
+            Ok(referrers) => exporter.add(&referrers).await?,
+            Err(error) => exporter.job.note(&repository.name, Err(error)),
         }
     }
+
+    let Exporter { job, file, .. } = exporter;
     if job.has_success() {
-        export.finish().await?;
+        file.finish().await?;
     }
     job.finish(node)
 }
@@ -299,35 +302,45 @@ pub(crate) async fn import(node: &Node, command: Import) -> anyhow::Result<ExitC
     if whole_name.is_some() {
         images.truncate(1);
     }
-    let mut targets = Remotes { for_pushes: true, ..Remotes::default() };
-    let mut job = Job::new(Copier::new(None).allowing_gaps());
-    // A file has no push times. A tag that the command names is a new one.
-    job.pushed = whole_name.is_none().then_some(UNKNOWN_PUSH_TIME);
-    for (name, digest) in images {
-        if signed_image(&name).is_some_and(|image| job.has_visited(&name.repository, image)) {
-            continue;
-        }
+    let name_at_target = |name: &Name| {
         let own = if Layout::is_named(&name.repository) { name.repository.as_str() } else { "" };
         let repository = format!("{prefix}/{own}").trim_matches('/').parse().ok();
-        let prefixed = repository.map(|repository| Name {
-            host: Some(endpoint.host.clone()),
-            repository,
-            reference: name.reference.clone(),
-        });
-        let Some(to) = whole_name.clone().or(prefixed) else {
-            job.note(
-                &name,
-                Err(anyhow!("it gets no valid name; if the file names no repository, write HOST/REPOSITORY")),
-            );
-            continue;
-        };
-        let target = targets.get(&endpoint, &to.repository).await?;
-        let result = job.copy(route(&layout, &name.repository, target, &to.repository), digest, &to, if_absent).await;
-        let is_untagged = matches!(to.reference, Some(Reference::Digest(_))) && whole_name.is_none();
-        if is_untagged && result.as_ref().is_ok_and(|document| document.manifest.subject.is_none()) {
-            output::complain(&format!("{to} gets no tag; for a file with one image, write HOST/REPOSITORY:TAG"));
+        let host = Some(endpoint.host.clone());
+        whole_name.clone().or(repository.map(|repository| Name { host, repository, reference: name.reference.clone() }))
+    };
+    let targets = Remotes { for_pushes: true, ..Remotes::default() };
+    // A file has no push times. A tag that the command names is a new one.
+    let terms = TagTerms { if_absent, renews: false, pushed: whole_name.is_none().then_some(UNKNOWN_PUSH_TIME) };
+
+    let mut job = Job::new(Copier::new(None).allowing_gaps());
+    let (signatures, images): (Vec<_>, Vec<_>) = images.into_iter().partition(|(name, _)| signed_image(name).is_some());
+    for entries in [images, signatures] {
+        let mut copies = Vec::new();
+        for (name, digest) in entries {
+            if signed_image(&name).is_some_and(|image| job.has_visited(&name.repository, image)) {
+                continue;
+            }
+            match name_at_target(&name) {
+                Some(to) => copies.push((name.repository, digest, to)),
+                None => job.note(
+                    &name,
+                    Err(anyhow!("it gets no valid name; if the file names no repository, write HOST/REPOSITORY")),
+                ),
+            }
         }
-        job.note(&to, result.map(|document| document.digest));
+
+        let copy = async |(from, digest, to): &(RepositoryName, Digest, Name)| {
+            let target = targets.get(&endpoint, &to.repository).await?;
+            job.copy(route(&layout, from, &target, &to.repository), *digest, to, terms).await
+        };
+        let results = job.run_all(copies.iter().map(&copy)).await;
+        for ((_, _, to), result) in copies.iter().zip(results) {
+            let is_untagged = matches!(to.reference, Some(Reference::Digest(_))) && whole_name.is_none();
+            if is_untagged && result.as_ref().is_ok_and(|document| document.manifest.subject.is_none()) {
+                output::complain(&format!("{to} gets no tag; for a file with one image, write HOST/REPOSITORY:TAG"));
+            }
+            job.note(to, result.map(|document| document.digest));
+        }
     }
     job.finish(node)
 }

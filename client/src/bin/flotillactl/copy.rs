@@ -1,38 +1,31 @@
-//! The command `copy`, and the copies and the summary that `export` and `import` share with it.
+//! The command `copy`, and the names and tags that `export` and `import` read in the same way.
 
 use crate::{
     Node, endpoint,
-    output::{self, count, short, size},
+    job::{IMAGES_AT_ONCE, Job, TagTerms},
+    output::Usage,
 };
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use clap::Args;
 use flotilla_client::{
     harbor::TagTimes,
-    progress::{Done, Progress},
-    transfer::{self, Copied, Copier, Error, Head, Name, Remote, Route, Source, Tagging, Target, Totals},
+    transfer::{Copier, Head, Name, Remote, Route, Source, Target},
 };
 use flotilla_proto::{
     metadata::UNKNOWN_PUSH_TIME,
-    oci::{Digest, Reference, RepositoryName, Tag, platform},
+    oci::{Digest, Reference, RepositoryName, Tag, attachment, cosign, platform},
 };
-use serde::Serialize;
-use std::{
-    collections::{BTreeSet, HashMap, HashSet},
-    pin::pin,
-    process::ExitCode,
-    time::Duration,
-};
-
-/// Time between two updates of the bar.
-const TICK: Duration = Duration::from_millis(200);
+use futures_util::{StreamExt as _, stream};
+use std::process::ExitCode;
 
 /// Copy an image with its platforms and signatures, within a registry or between registries
 ///
 /// Uses the public port with Docker's credentials and certificates. Within one registry, no layers are transferred.
-/// Exits with 1 if the image was not copied.
+/// Exits with 1 if an image was not copied.
 #[derive(Args)]
 #[command(
     after_help = "flotillactl copy registry.example.com/staging/api:v1 registry.example.com/prod/api --if-absent\n\
+    flotillactl copy registry.example.com/pay/api registry.example.com/billing/api --all-tags\n\
     flotillactl copy docker.io/alpine:3 http://10.0.0.5:5000/base/alpine:3"
 )]
 pub(crate) struct Copy {
@@ -40,6 +33,9 @@ pub(crate) struct Copy {
     from: String,
     /// Destination image; the tag defaults to the source tag
     to: String,
+    /// Copy all tags of the source repository, with their push times; write both names without a tag
+    #[arg(long)]
+    all_tags: bool,
     /// Fail if the tag exists with a different digest. On a Flotilla registry, only one of two concurrent copies
     /// succeeds
     #[arg(long)]
@@ -65,33 +61,20 @@ impl Platforms {
     }
 }
 
-/// The copies of one command.
-pub(crate) struct Job {
-    copier: Copier,
-    progress: Progress,
-    images: Vec<Outcome>,
-    /// The manifests whose attachments need no copy of their own, by their repositories at the source.
-    visited: HashMap<RepositoryName, HashSet<Digest>>,
-    /// Sets a tag again that has the image already, so that a promotion counts for retention. An import must not: it would
-    /// put all tags into the order of its file.
-    renews_tags: bool,
-    /// The push time that the tags get; `None` for now.
-    pub(crate) pushed: Option<u64>,
+/// A tag of a repository.
+pub(crate) struct Listed {
+    pub(crate) name: Name,
+    /// Set if the tag attaches something to this image.
+    pub(crate) subject: Option<Digest>,
 }
 
-#[derive(Serialize)]
-struct Outcome {
-    name: String,
-    digest: Option<String>,
-    error: Option<String>,
-}
-
-#[derive(Serialize)]
-struct Summary {
-    images: Vec<Outcome>,
-    #[serde(flatten)]
-    totals: Totals,
-    warnings: BTreeSet<String>,
+/// The two ends of `copy`.
+struct Ends {
+    source: Remote,
+    target: Remote,
+    is_within: bool,
+    if_absent: bool,
+    all_tags: bool,
 }
 
 pub(crate) fn route<'a>(
@@ -130,163 +113,101 @@ async fn times_at(source: &Remote, repository: &RepositoryName, tag: &Tag) -> an
     Ok(harbor.times(repository, tag).await?.unwrap_or(unknown))
 }
 
-impl Job {
-    pub(crate) fn new(copier: Copier) -> Self {
-        Self {
-            copier,
-            progress: Progress::shown(),
-            images: Vec::new(),
-            visited: HashMap::new(),
-            renews_tags: false,
-            pushed: None,
-        }
-    }
-
-    /// Copies an image to the reference of `name`, while it shows the progress.
-    pub(crate) async fn copy(
-        &mut self,
-        route: Route<'_>,
-        digest: Digest,
-        name: &Name,
-        if_absent: bool,
-    ) -> anyhow::Result<transfer::Document> {
-        // If the image fails, its signatures are left out, too.
-        let visited = self.visited.entry(route.from.clone()).or_default();
-        visited.insert(digest);
-
-        let tagging = match &name.reference {
-            Some(Reference::Tag(tag)) => {
-                let present = route.target.resolve(route.to, &Reference::Tag(tag.clone())).await?;
-                ensure!(!if_absent || present.is_none_or(|present| present.digest == digest), Error::Taken);
-                // Only a Flotilla tells the time of a tag. Other registries may refuse a repeated push.
-                let is_done = present.is_some_and(|present| {
-                    let is_renewed = self.renews_tags && present.pushed.is_some();
-                    present.digest == digest && !is_renewed
-                });
-                (!is_done).then_some(Tagging { tag, if_absent, pushed: self.pushed })
-            }
-            Some(Reference::Digest(wanted)) if *wanted != digest => {
-                return Err(anyhow!("the image has the digest {digest}"));
-            }
-            Some(Reference::Digest(_)) | None => None,
-        };
-        let (mut copy, mut ticks) =
-            (pin!(self.copier.copy_or_reduce(route, digest, tagging)), tokio::time::interval(TICK));
-        loop {
-            tokio::select! {
-                copied = &mut copy => {
-                    let Copied { document, manifests } = copied?;
-                    visited.extend(manifests);
-                    return Ok(document);
-                }
-                _ = ticks.tick() => {
-                    let Totals { bytes, wanted, .. } = self.copier.meter().totals();
-                    self.progress.set("copying", Done::Bytes(bytes, wanted));
-                }
-            }
-        }
-    }
-
-    /// True if this image of the source has been copied together with its attachments, or has failed.
-    pub(crate) fn has_visited(&self, repository: &RepositoryName, image: Digest) -> bool {
-        self.visited.get(repository).is_some_and(|manifests| manifests.contains(&image))
-    }
-
-    /// The manifests for which [`Job::has_visited`] is true in any repository.
-    pub(crate) fn all_visited(&self) -> BTreeSet<Digest> {
-        self.visited.values().flatten().copied().collect()
-    }
-
-    pub(crate) fn has_success(&self) -> bool {
-        self.images.iter().any(|image| image.error.is_none())
-    }
-
-    pub(crate) fn note(&mut self, name: &Name, result: anyhow::Result<Digest>) {
-        let explain = |error: &anyhow::Error| {
-            let cause = error.chain().find_map(|cause| match cause.downcast_ref() {
-                Some(Error::Registry(error)) => Some(error),
-                _ => cause.downcast_ref::<flotilla_client::Error>(),
-            });
-            let advice = match cause {
-                Some(cause) if cause.refusal().is_some_and(|refusal| refusal.status == 401) => {
-                    "; run docker login for this registry, or ask for the right"
-                }
-                Some(cause) if cause.is_distrust() => {
-                    "; put its CA into /etc/docker/certs.d/HOST/ca.crt, or name it in SSL_CERT_FILE"
-                }
-                Some(cause) if format!("{error:#}").contains("corrupt message") && cause.status().is_none() => {
-                    "; write http:// before a registry without TLS"
-                }
-                _ => "",
-            };
-            output::describe(error) + advice
-        };
-        let (error, digest) = (result.as_ref().err().map(explain), result.ok().map(|digest| digest.to_string()));
-        self.images.push(Outcome { name: name.to_string(), digest, error });
-    }
-
-    pub(crate) fn finish(self, node: &Node) -> anyhow::Result<ExitCode> {
-        drop(self.progress);
-        let summary = Summary {
-            images: self.images,
-            totals: self.copier.meter().totals(),
-            warnings: self.copier.take_warnings(),
-        };
-        let failed = summary.images.iter().filter(|image| image.error.is_some()).count() as u64;
-        node.show(&summary, |Summary { images, totals, warnings }| {
-            for Outcome { name, digest, error } in images {
-                match (digest, error) {
-                    (Some(digest), _) => output::line(&format!("{name}  {}", short(digest)))?,
-                    (None, error) => {
-                        output::complain(&format!("{name} failed: {}", error.as_deref().unwrap_or_default()))
-                    }
-                }
-            }
-            let Totals { bytes, sent, mounted, attachments, kept, .. } = *totals;
-            warnings.iter().for_each(|warning| output::complain(warning));
-            if kept > 0 {
-                output::complain(&format!(
-                    "{} left as it is, because the target has other signatures there",
-                    count(kept, "signature tag")
-                ));
-            }
-            output::line(&format!(
-                "{} done, {failed} failed; sent {} ({}), mounted {mounted}, copied {}",
-                count(images.len() as u64 - failed, "image"),
-                count(sent, "blob"),
-                size(bytes),
-                count(attachments, "attachment"),
-            ))
-        })?;
-        Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-    }
+/// Tells the tags of images from those of their attachments.
+pub(crate) async fn classify(source: &Remote, repository: &Name, tags: Vec<Tag>) -> Vec<Listed> {
+    let classify_one = async |tag: Tag| {
+        let name = Name { reference: Some(Reference::Tag(tag.clone())), ..repository.clone() };
+        // If the tag cannot be read, its copy reports that.
+        let subject = subject_of(source, &name, &tag).await.unwrap_or_default();
+        Listed { name, subject }
+    };
+    stream::iter(tags).map(classify_one).buffered(IMAGES_AT_ONCE).collect().await
 }
 
-pub(crate) async fn copy(node: &Node, Copy { from, to, if_absent, platforms }: Copy) -> anyhow::Result<ExitCode> {
-    let ((there, from), own, (here, to)) = (endpoint::image(&from)?, label(&from)?, endpoint::image(&to)?);
-    let (from, to) = (with_default(from), Name { reference: to.reference.or(own.reference), ..to });
-    let source = there.open(&from.repository).await?;
-    let mut target = here.open(&to.repository).await?.for_pushes();
-    let is_within = there.host == here.host;
-    let mut job = Job::new(platforms.copier());
-    job.renews_tags = true;
-    let result = async {
-        let head = head_of(&source, &from).await?;
+/// The image to which a tag attaches its target; `None` for the tag of an image.
+async fn subject_of(source: &Remote, name: &Name, tag: &Tag) -> anyhow::Result<Option<Digest>> {
+    if attachment::digest_in_referrers_tag(tag.as_str()).is_none() {
+        return Ok(cosign::subject(tag.as_str()));
+    }
+    Ok(source.manifest(&name.repository, resolve(source, name).await?).await?.subject_under(tag))
+}
 
-        // A new tag, or one from a Flotilla, is a promotion, which counts as a push.
-        let is_promotion = is_within || head.pushed.is_some() || from.reference != to.reference;
+/// True if the tag of an attachment needs a copy of its own, after those of the images. It needs none if it has come with its
+/// image, or if that is a platform which was left out.
+pub(crate) async fn needs_own_copy(job: &Job, source: &Remote, tag: &Listed, has_all_platforms: bool) -> bool {
+    let Some(image) = tag.subject else { return true };
+    let repository = &tag.name.repository;
+    !job.has_visited(repository, image)
+        && (has_all_platforms || !matches!(source.resolve(repository, &Reference::Digest(image)).await, Ok(Some(_))))
+}
+
+impl Ends {
+    async fn copy(&self, job: &Job, from: &Name, to: &Name) -> anyhow::Result<Digest> {
+        let Self { source, is_within, if_absent, all_tags, .. } = self;
+        let head = head_of(source, from).await?;
+        let mut target = self.target.clone();
+        let mut terms = TagTerms { if_absent: *if_absent, renews: !all_tags, pushed: None };
+
+        // A single image that gets a new tag, or comes from a Flotilla, is a promotion, which counts as a push.
+        let is_promotion = !all_tags && (*is_within || head.pushed.is_some() || from.reference != to.reference);
         if let Some(Reference::Tag(tag)) = from.reference.as_ref().filter(|_| !is_promotion) {
-            let times = times_at(&source, &from.repository, tag).await?;
-            job.pushed = Some(times.pushed);
+            let times = match head.pushed {
+                Some(pushed) => TagTimes { pushed, pulled: None },
+                None => times_at(source, &from.repository, tag).await?,
+            };
+            terms.pushed = Some(times.pushed);
             if let Some(pulled) = times.pulled {
                 target = target.with_last_pull(pulled)?;
             }
         }
 
-        let route = Route { is_within, ..route(&source, &from.repository, &target, &to.repository) };
-        Ok(job.copy(route, head.digest, &to, if_absent).await?.digest)
+        let route = Route {
+            is_within: *is_within,
+            keeps_time: *all_tags,
+            ..route(source, &from.repository, &target, &to.repository)
+        };
+        Ok(job.copy(route, head.digest, to, terms).await?.digest)
     }
-    .await;
-    job.note(&to, result);
+}
+
+pub(crate) async fn copy(node: &Node, command: Copy) -> anyhow::Result<ExitCode> {
+    let Copy { from: written, to, all_tags, if_absent, platforms } = command;
+    let ((there, from), (here, to)) = (endpoint::image(&written)?, endpoint::image(&to)?);
+    ensure!(
+        !all_tags || from.reference.is_none() && to.reference.is_none(),
+        Usage("--all-tags copies a repository: write both names without a tag or a digest".to_owned())
+    );
+    let ends = Ends {
+        source: there.open(&from.repository).await?,
+        target: here.open(&to.repository).await?.for_pushes(),
+        is_within: there.host == here.host,
+        if_absent,
+        all_tags,
+    };
+
+    let (tags, to) = if all_tags {
+        let tags = ends.source.tags(&from.repository).await?.filter(|tags| !tags.is_empty());
+        let tags = tags.with_context(|| format!("{from} does not exist, or has no tag"))?;
+        (classify(&ends.source, &from, tags).await, to)
+    } else {
+        let to = Name { reference: to.reference.or(label(&written)?.reference), ..to };
+        (vec![Listed { name: with_default(from), subject: None }], to)
+    };
+
+    let has_all_platforms = platforms.are_all();
+    let mut job = Job::new(platforms.copier());
+    let (images, attachments): (Vec<_>, Vec<_>) = tags.iter().partition(|tag| tag.subject.is_none());
+    for tags in [images, attachments] {
+        let copy_tag = async |tag: &Listed| {
+            needs_own_copy(&job, &ends.source, tag, has_all_platforms).await.then_some(())?;
+            let to = Name { reference: to.reference.clone().or_else(|| tag.name.reference.clone()), ..to.clone() };
+            let result = ends.copy(&job, &tag.name, &to).await;
+            Some((to, result))
+        };
+        let results = job.run_all(tags.into_iter().map(&copy_tag)).await;
+        for (to, result) in results.into_iter().flatten() {
+            job.note(&to, result);
+        }
+    }
     job.finish(node)
 }

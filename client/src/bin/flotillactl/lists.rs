@@ -13,6 +13,7 @@ use flotilla_proto::{
     oci::RepositoryName,
 };
 use serde::Serialize;
+use std::cell::Cell;
 
 /// Number of platforms that a row names.
 const PLATFORMS_MAX: usize = 3;
@@ -52,14 +53,17 @@ pub(crate) struct Tags {
 pub(crate) async fn tags(node: &Node, Tags { repository, text, order, all, untagged }: Tags) -> anyhow::Result<()> {
     let (asked, table) =
         (node.open()?, Table::new(["TAG", "DIGEST", "PLATFORMS", "SIZE", "PUSHED", "ATTACHED", "STATE"]));
+    let unknown = Cell::new(0);
     let read = async |page| {
         let list =
             asked.ask(ListImages { repository: repository.to_string(), signatures: all, untagged, page }).await?;
+        unknown.set(unknown.get() + list.images.iter().filter(|image| image.platform_unknown).count() as u64);
         Ok((list.images, list.next))
     };
     let row = |image: Summary| {
         let mut platforms = image.platforms[..image.platforms.len().min(PLATFORMS_MAX)].join(",");
         platforms += if image.platforms.len() > PLATFORMS_MAX { ",…" } else { "" };
+        platforms += if image.platform_unknown { "?" } else { "" };
         [
             image.tag.unwrap_or_else(|| "-".to_owned()),
             short(&image.digest).to_owned(),
@@ -75,7 +79,15 @@ pub(crate) async fn tags(node: &Node, Tags { repository, text, order, all, untag
         Some(text) => format!("no tag of {repository} contains {text:?}"),
         None => format!("{repository} has no tags; try --untagged, or `flotillactl trash {repository}`"),
     };
-    list(node, wanted(text, order), read, (table, row), &nothing).await
+    list(node, wanted(text, order), read, (table, row), &nothing).await?;
+
+    if unknown.get() > 0 {
+        output::complain(&format!(
+            "warning: the platform of {} is unknown, because the blob store has not delivered the config",
+            output::count(unknown.get(), "image")
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) async fn repositories(node: &Node, text: Option<String>, order: Sort) -> anyhow::Result<()> {

@@ -22,6 +22,7 @@ mod help;
 mod history;
 mod images;
 mod inspect;
+mod job;
 mod kubelet;
 mod lists;
 mod login;

@@ -23,6 +23,7 @@ pub use load::Metrics;
 pub use pass::{Pass, Refusal, network_of};
 pub use pool::{Charge, Class, Pool};
 
+use flotilla_client::parallel::{Lease, SpareMemory};
 use leaky_bucket::RateLimiter;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
@@ -105,6 +106,18 @@ impl Admission {
     pub fn has_spare_memory(&self, bytes: u64) -> bool {
         let memory = self.pool(Resource::Memory);
         memory.used() + bytes <= memory.capacity() / 2
+    }
+
+    /// The memory for the further connections of large transfers, whoever has asked for these. There is none once a quarter of
+    /// `limits.memory` is in use, so that they never make a client wait, or get small pieces.
+    pub fn memory_for_parallel_transfers(&self) -> SpareMemory {
+        let memory = self.pool(Resource::Memory).clone();
+        let caller: Arc<str> = "(parallel transfers)".into();
+        SpareMemory::new(move |bytes| {
+            let is_spare = memory.used() + bytes <= memory.capacity() / 4;
+            let charge = is_spare.then(|| memory.try_take(&caller, Class::List, bytes))??;
+            Some(Box::new(charge) as Lease)
+        })
     }
 
     fn pool(&self, resource: Resource) -> &Arc<Pool> {

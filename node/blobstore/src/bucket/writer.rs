@@ -1,12 +1,16 @@
-use super::{Bucket, Multipart, Part};
+use super::{ATTEMPT, Bucket, Multipart, Part};
 use crate::{
     Error, Key, ObjectWriter,
-    budget::{BUFFER_MAX, Buffer, Disk, Payload},
+    budget::{BUFFER_MAX, Buffer, Disk},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use std::sync::Arc;
-use tokio::task::JoinSet;
+use flotilla_client::parallel::CONNECTIONS_MAX;
+use std::{sync::Arc, time::Duration};
+use tokio::{
+    task::{JoinError, JoinSet},
+    time::Instant,
+};
 use tracing::Instrument as _;
 
 /// Length of every part except the last. R2 requires parts of equal length.
@@ -14,9 +18,12 @@ const PART: usize = BUFFER_MAX;
 const PARTS_MAX: u16 = 9_000;
 /// Largest object: 140.6 GiB.
 pub(crate) const OBJECT_BYTES_MAX: u64 = PARTS_MAX as u64 * PART as u64;
+/// Number of parts that an upload sends at once from the budget of all uploads. Further ones need spare memory.
 const PARTS_IN_FLIGHT: usize = 3;
 /// The same while the buffers are used up: a part from the disk needs further memory for its connection.
 const SPILLED_PARTS_IN_FLIGHT: usize = 2;
+/// An upload sends further parts only while its last one was faster than this. If they share a slow link, they would time out.
+const QUICK_PART: Duration = Duration::from_secs(ATTEMPT.as_secs() / 5);
 
 /// Buffers up to one part. An object that fits into it is written by one request, a longer one by a multipart upload.
 pub(crate) struct Writer {
@@ -33,11 +40,20 @@ struct Upload {
     bucket: Arc<dyn Bucket>,
     path: String,
     begun: Arc<Multipart>,
-    running: JoinSet<Result<Part, Error>>,
+    running: JoinSet<Result<Sent, Error>>,
+    /// Number of the running parts that are in spare memory.
+    running_spare: usize,
+    is_quick: bool,
     done: Vec<Part>,
     next: u16,
     /// True once the store is asked to join the parts. From then on the object may exist, so the upload must not be aborted.
     completing: bool,
+}
+
+struct Sent {
+    part: Part,
+    was_spare: bool,
+    time: Duration,
 }
 
 impl Writer {
@@ -54,18 +70,30 @@ impl Writer {
         }
     }
 
-    /// Sends the full buffer as a part; waits while `PARTS_IN_FLIGHT` parts are being sent.
+    /// Sends the full buffer as a part; waits while too many parts are being sent.
     async fn flush(&mut self) -> Result<(), Error> {
         let upload = match &mut self.upload {
             Some(upload) => upload,
             none => none.insert(Upload::create(self.bucket.clone(), self.path.clone()).await?),
         };
-        let running_max = if self.buffer.has_spilled() { SPILLED_PARTS_IN_FLIGHT } else { PARTS_IN_FLIGHT };
-        while upload.running.len() >= running_max {
+        let ordinary_max = if self.buffer.has_spilled() { SPILLED_PARTS_IN_FLIGHT } else { PARTS_IN_FLIGHT };
+        let is_spare = self.buffer.is_spare();
+        while let Some(ended) = upload.running.try_join_next() {
+            upload.record(ended)?;
+        }
+        while upload.running.len() >= CONNECTIONS_MAX || !is_spare && upload.running_ordinary() >= ordinary_max {
             upload.reap().await?;
         }
-        let full = std::mem::replace(&mut self.buffer, self.bucket.base().budget.buffer_on(self.disk.clone()));
-        upload.send(full.freeze())
+
+        // If the next part would have to wait for one of these, the store is the bottleneck.
+        let is_held_up = upload.running_ordinary() + usize::from(!is_spare) >= ordinary_max;
+        let base = self.bucket.base();
+        // Many uploads at once have enough connections together.
+        let needs_connection = is_held_up && upload.is_quick && base.running_transfers() <= CONNECTIONS_MAX;
+        let budget = &base.budget;
+        let spare = needs_connection.then(|| budget.spare_buffer()).flatten();
+        let next = spare.unwrap_or_else(|| budget.buffer_on(self.disk.clone()));
+        upload.send(std::mem::replace(&mut self.buffer, next))
     }
 
     async fn put(&mut self) -> Result<(), Error> {
@@ -127,7 +155,11 @@ impl ObjectWriter for Writer {
             self.flush().await?;
         }
         match self.upload.take() {
-            Some(upload) => upload.complete(length).await?,
+            Some(upload) => {
+                // The empty buffer may hold spare memory.
+                self.buffer = self.bucket.base().budget.buffer();
+                upload.complete(length).await?;
+            }
             None => self.put().await?,
         }
         self.bucket.base().metrics.written.inc_by(length);
@@ -147,10 +179,24 @@ impl ObjectWriter for Writer {
 impl Upload {
     async fn create(bucket: Arc<dyn Bucket>, path: String) -> Result<Self, Error> {
         let begun = bucket.create(&path).await?.into();
-        Ok(Self { begun, bucket, path, running: JoinSet::new(), done: Vec::new(), next: 1, completing: false })
+        Ok(Self {
+            begun,
+            bucket,
+            path,
+            running: JoinSet::new(),
+            running_spare: 0,
+            is_quick: false,
+            done: Vec::new(),
+            next: 1,
+            completing: false,
+        })
     }
 
-    fn send(&mut self, payload: Payload) -> Result<(), Error> {
+    fn running_ordinary(&self) -> usize {
+        self.running.len() - self.running_spare
+    }
+
+    fn send(&mut self, buffer: Buffer) -> Result<(), Error> {
         if self.next > PARTS_MAX {
             return Err(Error::refused(format!(
                 "{}: the object is larger than {PARTS_MAX} parts of 16 MiB",
@@ -160,9 +206,13 @@ impl Upload {
         let number = self.next;
         self.next += 1;
         let (bucket, path, begun) = (self.bucket.clone(), self.path.clone(), self.begun.clone());
+        let was_spare = buffer.is_spare();
+        self.running_spare += usize::from(was_spare);
+        let payload = buffer.freeze();
         let part = async move {
+            let began = Instant::now();
             let tag = bucket.put_part(&path, &begun, number, &payload).await?;
-            Ok(Part { number, tag, crc32c: payload.crc32c() })
+            Ok(Sent { part: Part { number, tag, crc32c: payload.crc32c() }, was_spare, time: began.elapsed() })
         };
         self.running.spawn(part.in_current_span());
         Ok(())
@@ -170,14 +220,17 @@ impl Upload {
 
     /// Waits until one of the running parts is sent.
     async fn reap(&mut self) -> Result<(), Error> {
-        match self.running.join_next().await {
-            Some(Ok(part)) => self.done.push(part?),
-            Some(Err(error)) => {
-                let context = format!("{}: the task that sends a part was aborted", self.path);
-                return Err(Error::Unavailable { context, source: Some(error.into()) });
-            }
-            None => {}
-        }
+        self.running.join_next().await.map_or(Ok(()), |ended| self.record(ended))
+    }
+
+    fn record(&mut self, ended: Result<Result<Sent, Error>, JoinError>) -> Result<(), Error> {
+        let Sent { part, was_spare, time } = ended.map_err(|error| Error::Unavailable {
+            context: format!("{}: the task that sends a part was aborted", self.path),
+            source: Some(error.into()),
+        })??;
+        self.done.push(part);
+        self.running_spare -= usize::from(was_spare);
+        self.is_quick = time < QUICK_PART;
         Ok(())
     }
 

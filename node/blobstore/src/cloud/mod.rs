@@ -19,6 +19,7 @@ use super::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use failure::Failure;
+use flotilla_client::parallel::SpareMemory;
 use flotilla_proto::metadata::OLD_TREE;
 use futures_util::{future::join_all, stream::BoxStream};
 use http::Method;
@@ -83,6 +84,10 @@ impl BlobStore for Cloud {
 
     async fn read(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error> {
         bucket::read(self.0.clone(), key, range).await
+    }
+
+    fn memory_for_parallel_reads(&self) -> Option<SpareMemory> {
+        Some(self.0.base.budget.spare_memory().clone())
     }
 
     async fn read_once(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error> {

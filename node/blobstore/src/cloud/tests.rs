@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 use tokio::{net::TcpListener, task::JoinSet};
 
 fn open(driver: &str) -> Cloud {
-    let budget = Budget::new(24 << 20, 1 << 30, std::env::temp_dir(), Metrics::default());
+    let budget = Budget::new(24 << 20, 1 << 30, std::env::temp_dir(), Default::default(), Metrics::default());
     let base = |root: &str| Base::new(root, budget.clone(), Lifecycle::new(), Metrics::default());
     match config::from_yaml(&format!("storage: {{{driver}}}"), []).unwrap().config.storage.driver {
         Driver::Azure(azure) => Cloud::azure(&azure, base(azure.root_directory.as_deref().unwrap_or_default())),

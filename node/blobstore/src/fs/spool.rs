@@ -1,5 +1,5 @@
-//! Files for blobs that are still arriving. Many readers can follow the writer of a file, each at its own pace. If a blob is larger
-//! than its file, new bytes replace the oldest ones, and slow readers have to continue elsewhere.
+//! Files for blobs that are still arriving. Many readers can follow the writer of a file, each at its own pace. If the disk has no room
+//! for the whole blob, new bytes replace the oldest ones, and slow readers have to continue elsewhere.
 
 use super::{blocking, failed, headroom};
 use crate::{
@@ -10,6 +10,7 @@ use crate::{
 use bytes::Bytes;
 use std::{
     fs::File,
+    ops::Range,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     sync::Arc,
@@ -18,12 +19,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// Unit of disk space in bytes.
 const PAGE: u64 = 1 << 20;
-/// Maximum size of a file in pages.
-const FILE_MAX: u64 = 1_024;
 /// Size in pages that a file for a large blob gets in any case, if necessary after a wait.
 const FILE_MIN: u32 = 16;
-/// Maximum size of all files in bytes. They use at most a quarter of the free disk space.
-const SPACE_MAX: u64 = 4 << 30;
 
 /// Disk space for arriving blobs. Clones share it.
 #[derive(Clone)]
@@ -66,10 +63,10 @@ pub struct Writer {
 pub struct Keeper(Arc<Spool>);
 
 impl Spools {
-    /// Uses files in `folder`, which must exist.
+    /// Uses files in `folder`, which must exist. They take at most a quarter of its free space.
     pub fn new(folder: PathBuf) -> Self {
         let free = rustix::fs::statvfs(&folder).map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-        let pages = usize::try_from(SPACE_MAX.min(free / 4) / PAGE).unwrap_or(0).max(FILE_MIN as usize);
+        let pages = usize::try_from(free / 4 / PAGE).unwrap_or(0).max(FILE_MIN as usize);
         Self { folder: folder.into(), space: Arc::new(Semaphore::new(pages)), pieces: Pool::of_pieces() }
     }
 
@@ -80,7 +77,8 @@ impl Spools {
         let spare_pages = blocking(move || Ok(headroom::spare_bytes(&folder) / PAGE)).await?;
 
         // A few large blobs must leave space for others.
-        let share = (spare_pages.min(self.space.available_permits() as u64) / 4).clamp(FILE_MIN.into(), FILE_MAX);
+        let share =
+            (spare_pages.min(self.space.available_permits() as u64) / 2).clamp(FILE_MIN.into(), u32::MAX.into());
         let pages = size.div_ceil(PAGE).clamp(1, share) as u32;
         let space = self.space.clone().acquire_many_owned(pages).await.expect("the semaphore is never closed");
         let folder = self.folder.clone();
@@ -170,9 +168,15 @@ impl Spool {
         Ok(Some(bytes).filter(|_| self.held.borrow().start <= at))
     }
 
-    /// Offset up to which readers need not wait.
-    pub fn released(&self) -> u64 {
-        self.held.borrow().released
+    /// The offsets that can be read now. Earlier ones were replaced, and later ones have not arrived.
+    pub fn readable(&self) -> Range<u64> {
+        let held = self.held.borrow();
+        held.start..held.released
+    }
+
+    /// True if no byte of a blob of this size is ever replaced.
+    pub fn can_hold(&self, size: u64) -> bool {
+        size <= self.capacity
     }
 
     /// Waits until the bytes before `start` may be replaced.

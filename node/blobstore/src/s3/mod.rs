@@ -32,6 +32,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use error::map;
 use flotilla_base::{config, lifecycle::Lifecycle};
+use flotilla_client::parallel::SpareMemory;
 use flotilla_proto::metadata::OLD_TREE;
 use futures_util::{future::join_all, stream::BoxStream};
 use md5::{Digest as _, Md5};
@@ -165,6 +166,10 @@ impl BlobStore for S3 {
 
     async fn read(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error> {
         bucket::read(self.0.clone(), key, range).await
+    }
+
+    fn memory_for_parallel_reads(&self) -> Option<SpareMemory> {
+        Some(self.0.base.budget.spare_memory().clone())
     }
 
     async fn read_once(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error> {

@@ -164,7 +164,7 @@ pub(crate) async fn restore(
         if owner.is_none() {
             ensure_unused(&*blobs, view.clone()).await?;
         }
-        whole::copy_blobs(&view, &*archived_in, &*blobs, &source.progress).await?;
+        whole::copy_blobs(&view, &archived_in, &blobs, &source.progress).await?;
         // Only the copy has read the bytes.
         damage = Damage::find(&view, &*blobs, &source.progress).await?;
         ensure_whole(&damage, "The other blobs were copied, and need not be copied again").await?;

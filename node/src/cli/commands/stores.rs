@@ -78,9 +78,15 @@ pub(super) async fn read_marker(store: &dyn BlobStore) -> anyhow::Result<Option<
 pub(super) async fn open_stores(config: &Config) -> anyhow::Result<Stores> {
     let metrics = blobstore::Metrics::default();
     let lifecycle = Lifecycle::new();
-    let storage =
-        blobstore::connect(&config.storage.driver, lifecycle.clone(), metrics.clone(), config.data_dir.join("spill"))?;
-    Stores::open(config, storage, &lifecycle, &metrics).await
+    let spare = flotilla_client::parallel::SpareMemory::default();
+    let storage = blobstore::connect(
+        &config.storage.driver,
+        lifecycle.clone(),
+        metrics.clone(),
+        config.data_dir.join("spill"),
+        spare.clone(),
+    )?;
+    Stores::open(config, storage, &lifecycle, &metrics, &spare).await
 }
 
 async fn follow_record(stores: &Stores, record: Option<wire::Store>) {

@@ -83,7 +83,7 @@ async fn chunks_are_merged_after_their_push_and_stay_for_earlier_readers() {
 async fn wrong_bytes_are_never_swapped_in_and_a_later_pull_tries_again() {
     let (world, blob) = with_chunks().await;
     for _ in 0..3 {
-        let refusal = world.registry.merges().run(blob, |_| chunk("ax").body).await;
+        let refusal = world.registry.merges().run(blob, None, |_| chunk("ax").body).await;
         assert!(matches!(refusal, Err(Error::BlobDamaged(_))), "{refusal:?}");
     }
     assert_eq!(merge_queued(&world).await, 0);
@@ -117,7 +117,7 @@ async fn a_running_merge_keeps_others_away_and_does_not_bring_a_collected_blob_b
         may_go_on.cancel();
     };
     let merges = registry.merges();
-    let (has_merged, ()) = tokio::join!(merges.run(blob, hold), meanwhile);
+    let (has_merged, ()) = tokio::join!(merges.run(blob, None, hold), meanwhile);
     assert!(!has_merged.unwrap());
 
     world.advance(25 * HOUR);

@@ -12,7 +12,7 @@ use crate::{
         range::{self, Wanted},
     },
     proxy::{self, Arriving, Image, Kind, Proxy},
-    registry::{self, Blob, Registry, Served},
+    registry::{self, Blob, LargePull, Registry, Served},
     stateless::{RemoteBlob, protocol::Wants},
     webhooks::Pulled,
 };
@@ -113,6 +113,12 @@ pub(in crate::http) enum Source {
     Remote(RemoteBlob),
 }
 
+enum Sender {
+    /// The client is redirected to this URL.
+    Bucket(String),
+    Node(Option<LargePull>),
+}
+
 impl Source {
     pub(super) fn size(&self) -> u64 {
         match self {
@@ -122,15 +128,20 @@ impl Source {
         }
     }
 
-    async fn url(&self, wanted: &Wanted, client: Option<IpAddr>) -> Result<Option<String>, registry::Error> {
-        let is_small_part = |registry: &Registry| matches!(wanted, Wanted::Part(part) if part.end - part.start <= registry.settings().redirect_above);
-        match self {
-            // A lazy pull begins with two bytes, and sends its lists of ranges to where they came from. A store would answer each
-            // list with the whole blob.
-            Self::Store(registry, _) if is_small_part(registry) => Ok(None),
-            Self::Store(registry, blob) => registry.blob_url(blob, client).await,
-            Self::Upstream(_) | Self::Remote(_) => Ok(None),
+    /// Decides who sends the wanted bytes to a client that may be redirected.
+    async fn choose_sender(&self, wanted: &Wanted, client: Option<IpAddr>) -> Result<Sender, registry::Error> {
+        let Self::Store(registry, blob) = self else { return Ok(Sender::Node(None)) };
+        let length = if let Wanted::Part(part) = wanted { part.end - part.start } else { blob.size };
+        if matches!(wanted, Wanted::Part(_)) && length <= registry.settings().redirect_above {
+            return Ok(Sender::Node(None));
         }
+        if length == blob.size
+            && let Some(pull) = registry.begin_large_pull(blob)
+        {
+            registry.merge_for(blob, client);
+            return Ok(Sender::Node(Some(pull)));
+        }
+        Ok(registry.blob_url(blob, client).await?.map_or(Sender::Node(None), Sender::Bucket))
     }
 
     pub(super) async fn read(self, range: Range<u64>) -> Result<ByteStream, registry::Error> {
@@ -189,8 +200,14 @@ async fn respond(
         let is_direct = Wants::of(fields).is_none();
         // The client would repeat these at the store, which compares them with an entity tag of its own.
         let needs_our_etag = fields.contains_key(header::IF_MATCH) || fields.contains_key(header::IF_RANGE);
-        let may_redirect = is_direct && !needs_our_etag && !ollama::asks_for_location(fields);
-        send(source, size, wanted(fields, digest, size), client, may_redirect).await?
+        // A lazy pull asks for two bytes, and then sends all its ranges to where those came from. It follows no later redirect,
+        // and a store would answer its lists of ranges with the whole blob.
+        let wanted = wanted(fields, digest, size);
+        let may_be_lazy = matches!(wanted, Wanted::Part(_))
+            && !fields.get(header::RANGE).is_some_and(|range| range.as_bytes().ends_with(b"-"))
+            && !request.http_server.registry().settings().redirects_closed_ranges;
+        let may_redirect = is_direct && !needs_our_etag && !may_be_lazy && !ollama::asks_for_location(fields);
+        send(source, size, wanted, client, may_redirect).await?
     } else {
         // `Range` has no meaning for a HEAD (RFC 9110 §14.2).
         content(StatusCode::OK, size, headers::OCTET_STREAM)
@@ -223,15 +240,17 @@ pub(in crate::http) async fn send(
         return several(source, size, parts).await;
     }
     let is_satisfiable = !matches!(wanted, Wanted::Nothing);
-    if may_redirect
-        && is_satisfiable
-        && let Some(url) = source.url(&wanted, client).await?
-    {
+    let sender =
+        if may_redirect && is_satisfiable { source.choose_sender(&wanted, client).await? } else { Sender::Node(None) };
+    let large_pull = match sender {
+        Sender::Node(large_pull) => large_pull,
         // Only for a GET: the store signs its URL for one method, and a HEAD needs no data from the store.
-        let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
-        response.headers_mut().insert(header::LOCATION, headers::value(url));
-        return Ok(response);
-    }
+        Sender::Bucket(url) => {
+            let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
+            response.headers_mut().insert(header::LOCATION, headers::value(url));
+            return Ok(response);
+        }
+    };
     let (mut response, part) = match wanted {
         Wanted::Part(part) => (partial_content(&part, size), part),
         Wanted::Nothing => return Err(Error::RangeNotSatisfiable { size }),
@@ -239,7 +258,11 @@ pub(in crate::http) async fn send(
     };
     let length = part.end - part.start;
     if length > 0 {
-        *response.body_mut() = Body::Stream { stream: source.read(part).await?, left: length };
+        let mut stream = source.read(part).await?;
+        if let Some(pull) = large_pull {
+            stream = pull.measure(stream);
+        }
+        *response.body_mut() = Body::Stream { stream, left: length };
     }
     Ok(response)
 }

@@ -43,7 +43,7 @@ fn is_worth_sharing(source: &Source, wanted: &Wanted) -> bool {
     let Source::Upstream(arriving) = source else { return true };
     let follows_download = match wanted {
         Wanted::Whole => true,
-        Wanted::Part(part) => !arriving.fetches_ahead(part),
+        Wanted::Part(part) => !arriving.needs_shortcut(part),
         Wanted::Parts(_) | Wanted::Nothing => false,
     };
     follows_download && arriving.is_likely_to_stay()

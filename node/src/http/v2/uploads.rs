@@ -2,6 +2,7 @@ use super::{Context, empty};
 use crate::auth::{Grant, Push};
 use crate::http::{body::Body, error, error::Error, headers, query::Query, range};
 use crate::registry::{self, Chunk, Committed, Source, Upload};
+use flotilla_client::transfer::ANY_ORDER;
 use flotilla_proto::oci::{Algorithm, Digest, RepositoryName};
 use http::{HeaderValue, Response, StatusCode, header};
 use uuid::Uuid;
@@ -46,6 +47,9 @@ pub(crate) async fn open(request: &Context<'_>, name: &RepositoryName) -> Result
     let upload = registry.open_upload(&grant, algorithm).await?;
     let mut response = progress(request, StatusCode::ACCEPTED, name, upload);
     response.headers_mut().insert(headers::OCI_CHUNK_MIN_LENGTH, HeaderValue::from(CHUNK_BYTES_MIN));
+    if request.head.headers.contains_key(ANY_ORDER) {
+        response.headers_mut().insert(ANY_ORDER, HeaderValue::from_static("1"));
+    }
     Ok(response)
 }
 
@@ -58,7 +62,14 @@ pub(crate) async fn status(request: &Context<'_>, name: &RepositoryName, id: Uui
 /// end-5: adds a chunk to an upload.
 pub(crate) async fn write(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
-    match request.http_server.registry().write_chunk(&grant, id, chunk(request, &grant).await?).await {
+    let registry = request.http_server.registry();
+    let chunk = chunk(request, &grant).await?;
+    let written = if request.head.headers.contains_key(ANY_ORDER) {
+        Box::pin(registry.write_chunk_in_any_order(&grant, id, chunk)).await
+    } else {
+        registry.write_chunk(&grant, id, chunk).await
+    };
+    match written {
         Ok(upload) => {
             request.http_server.metrics().uploaded(request.body.received());
             Ok(progress(request, StatusCode::ACCEPTED, name, upload))

@@ -163,10 +163,10 @@ async fn an_object_without_checksums_is_read_back_too() {
     target.allow_overwrites();
 
     target.lose_overwrites(true);
-    replace(&source, &target, &segment, &Rate::new(None)).await.unwrap_err();
+    replace(&shared(&source), &shared(&target), &segment, &Rate::new(None)).await.unwrap_err();
 
     target.lose_overwrites(false);
-    assert_eq!(replace(&source, &target, &segment, &Rate::new(None)).await.unwrap(), Copied::Done);
+    assert_eq!(replace(&shared(&source), &shared(&target), &segment, &Rate::new(None)).await.unwrap(), Copied::Done);
 }
 
 /// The blob cache names the blocks of an object without checksums differently, so this drops what it has read before a repair.
@@ -248,6 +248,10 @@ async fn listings_show_what_neither_store_has_and_a_sample_what_one_refuses() {
     }
 }
 
+fn shared(store: &Memory) -> Arc<dyn BlobStore> {
+    Arc::new(store.clone())
+}
+
 async fn holding(key: &Key, content: &'static str) -> Memory {
     let store = Memory::new();
     let mut writer = store.writer(key.clone()).await.unwrap();
@@ -263,13 +267,19 @@ async fn wrong_bytes_never_reach_the_other_store() {
     let rate = Rate::new(None);
     let target = Memory::new();
     for source in [holding(&key, "lazer").await, holding(&key, "lay").await, Memory::new()] {
-        assert_eq!(copy(&source, &target, &segment, &rate).await.unwrap(), Copied::SourceLost);
+        assert_eq!(copy(&shared(&source), &shared(&target), &segment, &rate).await.unwrap(), Copied::SourceLost);
         assert_eq!(target.keys(), []);
         assert!(target.uploads("").await.unwrap().is_empty());
     }
-    assert_eq!(copy(&holding(&key, "layer").await, &target, &segment, &rate).await.unwrap(), Copied::Done);
-    assert_eq!(replace(&holding(&key, "lazer").await, &target, &segment, &rate).await.unwrap(), Copied::SourceLost);
-    assert!(is_intact(&target, &segment).await.unwrap());
+    assert_eq!(
+        copy(&shared(&holding(&key, "layer").await), &shared(&target), &segment, &rate).await.unwrap(),
+        Copied::Done
+    );
+    assert_eq!(
+        replace(&shared(&holding(&key, "lazer").await), &shared(&target), &segment, &rate).await.unwrap(),
+        Copied::SourceLost
+    );
+    assert!(is_intact(&shared(&target), &segment).await.unwrap());
 }
 
 #[tokio::test]
@@ -278,6 +288,6 @@ async fn a_source_that_refuses_a_read_has_lost_nothing() {
     let segment = Segment { key: key.to_string(), length: 5, ..Segment::default() };
     let source = holding(&key, "layer").await;
     source.refuse([key]);
-    let error = copy(&source, &Memory::new(), &segment, &Rate::new(None)).await.unwrap_err();
+    let error = copy(&shared(&source), &shared(&Memory::new()), &segment, &Rate::new(None)).await.unwrap_err();
     assert!(format!("{error:#}").contains("rejected the request"), "{error:#}");
 }

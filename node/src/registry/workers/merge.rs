@@ -72,7 +72,8 @@ impl Worker for BlobMerger {
         }
         let Some(digest) = self.registry.merges().dequeue() else { return Ok(Report::default()) };
 
-        let result = self.registry.merges().run(digest, |body| self.throttle(body, stop.clone())).await;
+        let result =
+            self.registry.merges().run(digest, self.rate.per_second(), |body| self.throttle(body, stop.clone())).await;
         if stop.is_cancelled() {
             return Ok(Report::default());
         }

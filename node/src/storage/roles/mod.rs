@@ -16,6 +16,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use flotilla_base::{config::Config, lifecycle::Lifecycle};
 use flotilla_blobstore::{self as blobstore, BlobStore};
+use flotilla_client::parallel::SpareMemory;
 use flotilla_proto::wire::metadata as wire;
 use parking_lot::Mutex;
 use primary::Primary;
@@ -122,10 +123,12 @@ impl Stores {
         storage: Arc<dyn BlobStore>,
         lifecycle: &Lifecycle,
         metrics: &blobstore::Metrics,
+        spare: &SpareMemory,
     ) -> anyhow::Result<Self> {
         let Some(backup) = &config.second_store else { return Ok(Self::single(storage)) };
-        let open =
-            |driver, metrics| blobstore::connect(driver, lifecycle.clone(), metrics, config.data_dir.join("spill"));
+        let open = |driver, metrics| {
+            blobstore::connect(driver, lifecycle.clone(), metrics, config.data_dir.join("spill"), spare.clone())
+        };
         let others = Others {
             backup_as_secondary: open(&backup.driver, blobstore::Metrics::default()).context("backup.store")?,
             backup_as_primary: open(&backup.driver, metrics.clone()).context("backup.store")?,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use flotilla_blobstore::{
     BlobStore, ByteStream, Deleted, Error, Key, ObjectWriter, OldFile, OldVersions, Page, Upload,
 };
+use flotilla_client::parallel::SpareMemory;
 use futures_util::stream::BoxStream;
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -37,6 +38,10 @@ impl BlobStore for Primary {
             Some(pair) => self.stores.read_either(pair, key, range).await,
             None => self.stores.current().read(key, range).await,
         }
+    }
+
+    fn memory_for_parallel_reads(&self) -> Option<SpareMemory> {
+        self.stores.current().memory_for_parallel_reads()
     }
 
     fn secondary(&self) -> Option<Arc<dyn BlobStore>> {

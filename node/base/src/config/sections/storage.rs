@@ -14,6 +14,7 @@ use std::{path::PathBuf, time::Duration};
 
 /// Keys of the section that are not drivers.
 pub(in crate::config) const GENERAL_KEYS: [&str; 5] = ["cache", "delete", "maintenance", "redirect", "tag"];
+const REDIRECT_RULES: [&str; 3] = ["storage.redirect.disable", "storage.redirect.above", "storage.redirect.networks"];
 
 section! {
     /// Section `storage`.
@@ -21,10 +22,13 @@ section! {
     pub struct Storage {
         /// Allows clients to delete manifests, tags and blobs.
         delete: bool = "storage.delete.enabled", "false";
-        /// Serves all blob downloads through the node instead of redirecting clients to the object store.
+        /// Serves all blob downloads through the node instead of redirecting clients to the object store. If none of
+        /// `disable`, `above` and `networks` is set, a node also [serves a few large layers at a
+        /// time](storage.md#redirects). Write `false` to have those redirected too.
         "storage.redirect.disable", "false";
-        /// [Redirects](storage.md) a download to the object store only if the blob or requested range is larger than
-        /// this size. `0B` redirects downloads of any size.
+        /// [Redirects](storage.md#redirects) a download to the object store only if the blob or requested range is
+        /// larger than this size. `0B` redirects downloads of any size. Ranges with a stated end are redirected only if
+        /// this key is set.
         redirect_above: ByteCount = "storage.redirect.above", "256KiB";
         /// Limits redirects to clients in these networks (CIDR ranges). When it is set, blobs in the node's blob cache
         /// are served directly even to those clients. By default, all clients are redirected.
@@ -39,6 +43,10 @@ section! {
             driver: Driver = loader.driver();
             /// `storage.redirect.disable`, negated
             redirect: bool = !loader.read::<bool>("storage.redirect.disable");
+            /// True if the operator has decided which downloads are redirected.
+            has_redirect_rules: bool = REDIRECT_RULES.into_iter().any(|key| loader.is_written(key));
+            /// True if that includes a size, which also applies to ranges with a stated end.
+            has_redirect_size: bool = loader.is_written("storage.redirect.above");
         }
     }
 }

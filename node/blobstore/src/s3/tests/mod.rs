@@ -22,7 +22,7 @@ fn real() -> S3 {
 }
 
 fn open(config: config::S3) -> S3 {
-    let budget = Budget::new(24 << 20, 1 << 30, std::env::temp_dir(), Metrics::default());
+    let budget = Budget::new(24 << 20, 1 << 30, std::env::temp_dir(), Default::default(), Metrics::default());
     S3::open(config, budget, Lifecycle::new(), Metrics::default()).unwrap()
 }
 

@@ -182,13 +182,13 @@ fn name_all(images: &[BrokenImage], state: &str) -> String {
 /// Copies the objects of `view` that `to` lacks, except those that `from` has lost or damaged.
 pub(super) async fn copy_blobs(
     view: &View,
-    from: &dyn BlobStore,
-    to: &dyn BlobStore,
+    from: &Arc<dyn BlobStore>,
+    to: &Arc<dyn BlobStore>,
     progress: &Progress,
 ) -> anyhow::Result<()> {
     let mut comparison = Comparison::new(view)?;
     let rate = Rate::new(None);
-    while let Some(page) = comparison.page(view.clone(), to).await? {
+    while let Some(page) = comparison.page(view.clone(), &**to).await? {
         let paid = rate.paid();
         let copies = page.missing.iter().map(|object| transfer::copy(from, to, &object.segment, &rate));
         let mut copies = stream::iter(copies).buffer_unordered(COPIES);

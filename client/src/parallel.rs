@@ -66,7 +66,7 @@ impl SpareMemory {
 }
 
 impl Default for SpareMemory {
-    /// The budget of a command: enough for about four blobs at once.
+    /// A new budget, which is enough for about four blobs at once.
     fn default() -> Self {
         Self::with_limit(256 << 20)
     }

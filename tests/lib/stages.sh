@@ -35,7 +35,7 @@ stage_clippy() { cargo clippy --locked --release --workspace "${ALL_TARGETS[@]}"
 stage_shellcheck() {
     needs shellcheck
     shellcheck --external-sources --check-sourced .ci/run tests/lib/rustc.sh tests/run.sh \
-        benches/report.sh benches/secure.sh benches/rollout.sh benches/rollout-shapes.sh benches/features.sh \
+        benches/report.sh benches/transfers.sh benches/secure.sh benches/rollout.sh benches/rollout-shapes.sh benches/features.sh \
         deploy/package.sh deploy/compose/setup.sh deploy/compose/upgrade-garage.sh deploy/helm/flotilla/files/write-hosts.sh
 }
 

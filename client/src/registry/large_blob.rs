@@ -82,6 +82,7 @@ impl Ranges for LargeBlob {
     }
 
     async fn read_part(&self, range: Range<u64>) -> Option<Pieces<Error>> {
+        // A 429 goes into the inner result, so that it is not retried.
         let open = || async {
             match in_time(self.open_part(range.clone())).await {
                 Err(error) if error.limit().is_none() => Err(error),

@@ -5,7 +5,8 @@
 //!
 //! registry:2 discards an upload when a chunk breaks, so there the upload starts over.
 //!
-//! A Flotilla also takes chunks in any order ([`ANY_ORDER`]), so a large blob can go to it over several connections.
+//! A Flotilla also takes chunks in any order ([`ANY_ORDER`]), so a replication rule sends it a large blob in chunks from the start,
+//! over several connections.
 
 use super::{Error, Feed, Remote, Source as _, host::Chunks, remote::SILENCE_MAX};
 use crate::{
@@ -104,7 +105,7 @@ impl Remote {
             };
             match result {
                 // A proxy may refuse all chunks.
-                Err(Error::Registry(error)) if attempt.has_failed_in_parallel && !is_break(&error) => {
+                Err(Error::Registry(error)) if attempt.has_failed_in_parallel && reached == 0 && !is_break(&error) => {
                     takes_parallel_chunks = false;
                     self.uploads.unfinished.lock().remove(&key);
                 }

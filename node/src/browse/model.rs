@@ -49,6 +49,7 @@ struct Config {
     config: Details,
     model_format: Text,
     model_family: Text,
+    /// The number of parameters, such as `7B`.
     model_type: Text,
     file_type: Text,
 }

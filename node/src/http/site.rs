@@ -29,9 +29,14 @@ const FIELDS_MAX: usize = 400_000;
 /// No message of `site.proto` is nested deeper.
 const DEPTH_MAX: usize = 8;
 
+/// True for a request of `flotillactl`, or of the cache or a rule of another cluster.
+pub(super) fn is_flotilla(asked: &HeaderMap) -> bool {
+    asked.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"flotilla/"))
+}
+
 /// Tells a cache or a rule that this endpoint may exist.
 pub(super) fn announce(asked: &HeaderMap, response: &mut Response<Body>) {
-    if asked.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"flotilla/")) {
+    if is_flotilla(asked) {
         response.headers_mut().insert(SITE, HeaderValue::from_static("1"));
     }
 }

@@ -284,7 +284,7 @@ async fn content_of(head: &Parts, route: &Route, body: &RequestBody) -> Result<R
 async fn send_blob(head: &Parts, blob: RemoteBlob, mut of_member: HeaderMap) -> Result<Response<Body>, Error> {
     let size = blob.offer().size;
     let wanted = blobs::wanted(&head.headers, &blob.offer().digest, size);
-    let mut response = match blobs::send(Source::Remote(blob), size, wanted, None, false).await {
+    let mut response = match blobs::send(Source::Remote(blob), size, wanted, None).await {
         // A browser can read this error only with the member's headers for CORS.
         Err(error @ Error::RangeNotSatisfiable { .. }) => error::respond(&error),
         sent => sent?,

@@ -61,10 +61,7 @@ use memo::Memo;
 use parking_lot::Mutex;
 use resolved::Resolved;
 use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep, timeout_at},
-};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 use upstream::{Head, Upstream};
 
@@ -106,7 +103,7 @@ struct Inner {
     list_room: Room,
     last: Last,
     /// Limits the ranges that are fetched by themselves.
-    ranges: Arc<Semaphore>,
+    ranges: ranges::RangeTurns,
     /// Registries that clients have asked for in vain.
     unknown: Mutex<HashSet<String>>,
 }
@@ -150,7 +147,7 @@ impl Proxy {
             referrers: Memo::new(lifecycle.clone(), LISTS_MAX),
             list_room: Room::default(),
             last: Last::default(),
-            ranges: Arc::new(Semaphore::new(ranges::RANGES_MAX)),
+            ranges: ranges::RangeTurns::default(),
             unknown: Mutex::default(),
             config,
             parts,

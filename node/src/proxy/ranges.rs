@@ -9,24 +9,40 @@ use flotilla_blobstore::{self as blobstore, ByteStream};
 use flotilla_client::{parallel::LARGE_LAYER, registry::Blob};
 use flotilla_proto::oci::Hasher;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::ready};
-use std::{ops::Range, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 use tokio::{
-    sync::OwnedSemaphorePermit,
+    sync::{OwnedSemaphorePermit, Semaphore},
     time::{sleep, sleep_until},
 };
 
-/// Maximum number of such requests at once, and their largest size in bytes.
-pub(super) const RANGES_MAX: usize = 32;
+/// Maximum number of such requests at once, for short ranges and again for long ones, and their largest size in bytes.
+const REQUESTS_MAX: usize = 16;
 const REQUEST_BYTES_MAX: u64 = 64 << 20;
-/// A range up to this size is far if `FAR_FOR_SHORT` bytes before it are missing. A longer one waits for all bytes that the
-/// download may be fetching already.
-const SHORT_BYTES_MAX: u64 = 16 << 20;
+/// A range up to this size is far if `FAR_FOR_SHORT` bytes before it are missing. A longer one, such as a part of a client with
+/// several connections, waits for all bytes that the download may be fetching already.
+const SHORT_BYTES_MAX: u64 = 4 << 20;
 const FAR_FOR_SHORT: u64 = 256 << 10;
 const FAR_FOR_LONG: u64 = LARGE_LAYER;
 /// Nothing is fetched in this time after the start of a download. Most blobs have arrived by then.
 const HEAD_START: Duration = Duration::from_millis(250);
 /// Time after which a client that waits for its turn looks at the download again.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The rights to such requests. Slow clients of long ranges cannot use up those of lazy pulls.
+pub(super) struct RangeTurns {
+    short: Arc<Semaphore>,
+    long: Arc<Semaphore>,
+}
+
+impl Default for RangeTurns {
+    fn default() -> Self {
+        Self { short: Arc::new(Semaphore::new(REQUESTS_MAX)), long: Arc::new(Semaphore::new(REQUESTS_MAX)) }
+    }
+}
+
+fn is_short(range: &Range<u64>) -> bool {
+    range.end - range.start <= SHORT_BYTES_MAX
+}
 
 /// The requests of one client to the upstream.
 #[derive(Default)]
@@ -51,7 +67,7 @@ impl Arriving {
         let Some(spool) = self.spool.upgrade().filter(|_| is_running) else { return false };
 
         let readable = spool.readable();
-        let far = if range.end - range.start <= SHORT_BYTES_MAX { FAR_FOR_SHORT } else { FAR_FOR_LONG };
+        let far = if is_short(range) { FAR_FOR_SHORT } else { FAR_FOR_LONG };
         range.start < readable.start || range.start > readable.end.saturating_add(far)
     }
 
@@ -77,7 +93,9 @@ impl Arriving {
         }
         let turn = async {
             sleep_until(self.since + HEAD_START).await;
-            self.proxy.0.ranges.clone().acquire_owned().await.ok()
+            let RangeTurns { short, long } = &self.proxy.0.ranges;
+            let turns = if is_short(range) { short } else { long };
+            turns.clone().acquire_owned().await.ok()
         };
         let download_catches_up = async {
             while self.needs_shortcut(range) {

@@ -145,7 +145,7 @@ impl Pair<'_> {
         task: &wire::Task,
         stops_deletes: bool,
     ) -> Result<Outcome, Error> {
-        // What a deletion or an attachment does depends on the changes before it. An image can be copied in the meantime.
+        // What a deletion or the tag of an attachment does depends on the changes before it. An image can be copied in the meantime.
         let may_be_attachment = matches!(reference, Reference::Tag(tag) if named_after(tag.as_str()).is_some());
         if task.deleted_wall.is_some() || may_be_attachment {
             self.wait_for_turn().await;

@@ -591,6 +591,10 @@ components:
           items:
             $ref: '#/components/schemas/OpLayer'
           type: array
+        model:
+          anyOf:
+          - $ref: '#/components/schemas/OpModel'
+          - type: 'null'
         size:
           format: uint64
           minimum: 0
@@ -1954,6 +1958,26 @@ components:
       - place
       - problem
       - fix
+      type: object
+    OpModel:
+      description: What a machine learning model states about itself. What it does not state is empty.
+      properties:
+        architecture:
+          type: string
+        format:
+          type: string
+        license:
+          type: string
+        parameters:
+          type: string
+        quantization:
+          type: string
+      required:
+      - format
+      - architecture
+      - parameters
+      - quantization
+      - license
       type: object
     OpMoment:
       description: A moment in the history of the cluster.
@@ -3899,6 +3923,9 @@ components:
           - type: 'null'
         kind:
           type: string
+        platform_unknown:
+          description: True if `platforms` is empty only because the blob store has not delivered the image's config in time.
+          type: boolean
         platforms:
           items:
             type: string

@@ -411,6 +411,8 @@ async fn by_default_a_node_sends_a_few_large_layers_and_all_closed_ranges() {
     }
 
     let large = layer_path("app");
+    let own_client = client.send_body(Method::GET, &large, &[("user-agent", "flotilla/1")], empty()).await.unwrap();
+    assert_eq!(own_client.status, 307, "it reads the bucket over several connections itself");
     let mut running = Vec::new();
     for _ in 0..3 {
         running.push(begin_pull(&cluster.nodes[0], &large, "", &LAYER[..1_000]).await);

@@ -14,8 +14,7 @@ impl Site {
 
     /// Fails unless the page has all these texts.
     async fn expect_page(&self, path: &str, texts: &[&str]) -> String {
-        let html =
-            String::from_utf8(self.send("ann", Method::GET, &format!("/ui/{path}"), "", "").await.body.into()).unwrap();
+        let (_, html) = page(&self.cluster.client(), &self.sign_in("ann").await, path).await;
         for text in texts {
             assert!(html.contains(&text.replace("HOST", &self.cluster.nodes[0].http)), "{text} is missing from {html}");
         }
@@ -87,7 +86,7 @@ async fn the_command_on_the_page_fetches_the_files_that_the_manual_pushes() {
     let cluster = Cluster::builder().nodes(1).start().await.unwrap();
     let (book, place) = (Book::chapter(&["models.md"], "models"), Place::new());
     place.stands_for("registry.example.com", &cluster.nodes[0].http);
-    place.stands_for("oras ", &format!("{} ", flotilla_tests::tool("oras").display()));
+    place.stands_for("oras ", &format!("{} ", flotilla_tests::tool("clients").join("oras").display()));
     place.set("CARD", CARD);
     let files = r#"mkdir -p minilm/pooling; cd minilm; echo "$CARD" >README.md; echo {} >pooling/config.json; seq 9999 >model.safetensors"#;
     place.sh(files).await.unwrap();

@@ -190,6 +190,7 @@ struct Exporter {
 impl Exporter {
     /// Copies images into the layout, and notes the results in the job. Fails only at Ctrl-C.
     async fn add(&mut self, images: &[Chosen]) -> anyhow::Result<()> {
+        // The file names its entries after one host at a time. Attachments wait for the images, which bring most of them.
         let go_together = |one: &Chosen, other: &Chosen| {
             one.name.host == other.name.host && one.from.subject.is_some() == other.from.subject.is_some()
         };

@@ -7,18 +7,22 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_client::{
     Error, Registry,
     http::Settings,
+    parallel::Limits,
     platform,
     registry::Credentials,
     text,
     transfer::{Name, Remote},
 };
 use flotilla_proto::oci::RepositoryName;
-use std::{fs, net::IpAddr, path::Path, time::Duration};
+use std::{fs, net::IpAddr, path::Path, sync::LazyLock, time::Duration};
 use tokio::time::timeout;
 
 const HUB: &str = "docker.io";
 /// Longest wait for a registry on this machine to show if it has TLS.
 const PROBE_LIMIT: Duration = Duration::from_secs(10);
+
+/// All downloads of a command share their memory.
+static LIMITS: LazyLock<Limits> = LazyLock::new(Limits::default);
 
 /// A registry, as it was written.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -75,7 +79,7 @@ impl Endpoint {
         let credentials = Credentials::stored_for(&format!("{}/{repository}", self.host))
             .await
             .context("cannot read the stored logins")?;
-        Ok(Remote::new(self.connect(credentials).await?.0, self.address()))
+        Ok(Remote::new(self.connect(credentials).await?.0, self.address()).with_limits(LIMITS.clone()))
     }
 
     /// Connects, and sends a password with each request.

@@ -192,6 +192,7 @@ impl Upload {
         })
     }
 
+    /// Number of the running parts that use the budget of all uploads.
     fn running_ordinary(&self) -> usize {
         self.running.len() - self.running_spare
     }

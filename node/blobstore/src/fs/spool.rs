@@ -26,7 +26,9 @@ const FILE_MIN: u32 = 16;
 #[derive(Clone)]
 pub struct Spools {
     folder: Arc<Path>,
+    /// Has a permit for each of `pages` that no file has reserved.
     space: Arc<Semaphore>,
+    pages: usize,
     pieces: Pool,
 }
 
@@ -67,7 +69,7 @@ impl Spools {
     pub fn new(folder: PathBuf) -> Self {
         let free = rustix::fs::statvfs(&folder).map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
         let pages = usize::try_from(free / 4 / PAGE).unwrap_or(0).max(FILE_MIN as usize);
-        Self { folder: folder.into(), space: Arc::new(Semaphore::new(pages)), pieces: Pool::of_pieces() }
+        Self { folder: folder.into(), space: Arc::new(Semaphore::new(pages)), pages, pieces: Pool::of_pieces() }
     }
 
     /// Creates a file for a blob of `size` bytes. It is smaller than the blob if there is not enough space.
@@ -75,10 +77,11 @@ impl Spools {
         // The disk may have filled up since the start.
         let folder = self.folder.clone();
         let spare_pages = blocking(move || Ok(headroom::spare_bytes(&folder) / PAGE)).await?;
+        let unreserved = self.space.available_permits();
+        let left = (spare_pages / 4).saturating_sub((self.pages - unreserved) as u64).min(unreserved as u64);
 
         // A few large blobs must leave space for others.
-        let share =
-            (spare_pages.min(self.space.available_permits() as u64) / 2).clamp(FILE_MIN.into(), u32::MAX.into());
+        let share = (left / 2).clamp(FILE_MIN.into(), u32::MAX.into());
         let pages = size.div_ceil(PAGE).clamp(1, share) as u32;
         let space = self.space.clone().acquire_many_owned(pages).await.expect("the semaphore is never closed");
         let folder = self.folder.clone();
@@ -212,7 +215,7 @@ mod tests {
     }
 
     fn spools(folder: &tempfile::TempDir, pages: usize) -> Spools {
-        Spools { space: Arc::new(Semaphore::new(pages)), ..Spools::new(folder.path().to_owned()) }
+        Spools { space: Arc::new(Semaphore::new(pages)), pages, ..Spools::new(folder.path().to_owned()) }
     }
 
     /// Reads from `at` until the file has no more.

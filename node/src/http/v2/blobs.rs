@@ -10,6 +10,7 @@ use crate::{
         multipart::Multipart,
         ollama,
         range::{self, Wanted},
+        site::is_flotilla,
     },
     proxy::{self, Arriving, Image, Kind, Proxy},
     registry::{self, Blob, LargePull, Registry, Served},
@@ -113,6 +114,13 @@ pub(in crate::http) enum Source {
     Remote(RemoteBlob),
 }
 
+/// A client that can follow a redirect to the bucket.
+pub(in crate::http) struct Redirectable {
+    address: Option<IpAddr>,
+    /// True if it uses several connections itself, so that the node would be no faster.
+    reads_in_parallel: bool,
+}
+
 enum Sender {
     /// The client is redirected to this URL.
     Bucket(String),
@@ -129,19 +137,20 @@ impl Source {
     }
 
     /// Decides who sends the wanted bytes to a client that may be redirected.
-    async fn choose_sender(&self, wanted: &Wanted, client: Option<IpAddr>) -> Result<Sender, registry::Error> {
+    async fn choose_sender(&self, wanted: &Wanted, client: Redirectable) -> Result<Sender, registry::Error> {
         let Self::Store(registry, blob) = self else { return Ok(Sender::Node(None)) };
         let length = if let Wanted::Part(part) = wanted { part.end - part.start } else { blob.size };
         if matches!(wanted, Wanted::Part(_)) && length <= registry.settings().redirect_above {
             return Ok(Sender::Node(None));
         }
         if length == blob.size
+            && !client.reads_in_parallel
             && let Some(pull) = registry.begin_large_pull(blob)
         {
-            registry.merge_for(blob, client);
+            registry.merge_for(blob, client.address);
             return Ok(Sender::Node(Some(pull)));
         }
-        Ok(registry.blob_url(blob, client).await?.map_or(Sender::Node(None), Sender::Bucket))
+        Ok(registry.blob_url(blob, client.address).await?.map_or(Sender::Node(None), Sender::Bucket))
     }
 
     pub(super) async fn read(self, range: Range<u64>) -> Result<ByteStream, registry::Error> {
@@ -207,7 +216,9 @@ async fn respond(
             && !fields.get(header::RANGE).is_some_and(|range| range.as_bytes().ends_with(b"-"))
             && !request.http_server.registry().settings().redirects_closed_ranges;
         let may_redirect = is_direct && !needs_our_etag && !may_be_lazy && !ollama::asks_for_location(fields);
-        send(source, size, wanted, client, may_redirect).await?
+        let redirectable =
+            may_redirect.then(|| Redirectable { address: client, reads_in_parallel: is_flotilla(fields) });
+        send(source, size, wanted, redirectable).await?
     } else {
         // `Range` has no meaning for a HEAD (RFC 9110 §14.2).
         content(StatusCode::OK, size, headers::OCTET_STREAM)
@@ -232,16 +243,17 @@ pub(in crate::http) async fn send(
     source: Source,
     size: u64,
     wanted: Wanted,
-    client: Option<IpAddr>,
-    may_redirect: bool,
+    client: Option<Redirectable>,
 ) -> Result<Response<Body>, Error> {
     if let Wanted::Parts(parts) = wanted {
         // No redirect: object stores return only one range per request.
         return several(source, size, parts).await;
     }
     let is_satisfiable = !matches!(wanted, Wanted::Nothing);
-    let sender =
-        if may_redirect && is_satisfiable { source.choose_sender(&wanted, client).await? } else { Sender::Node(None) };
+    let sender = match client.filter(|_| is_satisfiable) {
+        Some(client) => source.choose_sender(&wanted, client).await?,
+        None => Sender::Node(None),
+    };
     let large_pull = match sender {
         Sender::Node(large_pull) => large_pull,
         // Only for a GET: the store signs its URL for one method, and a HEAD needs no data from the store.

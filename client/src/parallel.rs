@@ -1,8 +1,9 @@
 //! Reads a large blob over several connections, and returns its bytes in order.
 //!
 //! A read begins with the *main* connection, which has asked for all bytes. Further connections fetch the parts ahead of it into
-//! memory, and the main one is closed when it reaches a part that has begun to arrive. If a part cannot be fetched, the rest of the
-//! blob comes over one connection. So the caller only ever sees the errors of a plain download.
+//! memory, and the main one is closed when it reaches a part that has begun to arrive. If a part fails, the read begins anew from there
+//! with a main connection. So the caller only ever sees the errors of a plain download. If the source refuses a part, or several
+//! have failed, that connection reads all the rest.
 //!
 //! Nothing here verifies the bytes: the caller must compare their digest.
 
@@ -34,6 +35,8 @@ const PART_BYTES_MAX: u64 = 8 << 20;
 const RATE_MIN: u64 = 2 << 20;
 /// Number of pieces that a part holds. A part whose bytes arrive in tiny pieces pauses before it is complete.
 const PIECES_MAX: usize = 4_096;
+/// Number of failed parts after which a read keeps to one connection.
+const FAILURES_MAX: u32 = 5;
 /// Memory in the buffers of a connection.
 const CONNECTION_BYTES: u64 = 1 << 20;
 
@@ -110,8 +113,8 @@ pub trait Ranges: Send + Sync + 'static {
     async fn read(&self, range: Range<u64>) -> Result<Pieces<Self::Error>, Self::Error>;
 
     /// Opens a further connection. `None` if the source refuses it, or does not send just this range.
-    async fn read_part(&self, range: Range<u64>) -> Option<Pieces<Self::Error>> {
-        self.read(range).await.ok()
+    async fn read_part(&self, range: Range<u64>) -> Result<Option<Pieces<Self::Error>>, Self::Error> {
+        self.read(range).await.map(Some)
     }
 }
 
@@ -131,6 +134,7 @@ pub fn read<S: Ranges>(
         rest: range,
         main,
         parts: VecDeque::new(),
+        failures: 0,
     };
     let next = |mut reader: Reader<S>| async move { Ok(reader.next().await?.map(|piece| (piece, reader))) };
     stream::try_unfold(reader, next).fuse().boxed()
@@ -146,7 +150,8 @@ struct Reader<S: Ranges> {
     main: Option<Pieces<S::Error>>,
     /// In order, and without gaps between them.
     parts: VecDeque<Part>,
-    /// True once no further part may begin, because one has failed.
+    failures: u32,
+    /// True once no further part may begin.
     stays_single: Arc<AtomicBool>,
 }
 
@@ -195,7 +200,8 @@ impl<S: Ranges> Reader<S> {
                     piece
                 }
                 Arrival::Part(None) => {
-                    self.stays_single.store(true, Ordering::Relaxed);
+                    self.failures += 1;
+                    self.stays_single.fetch_or(self.failures >= FAILURES_MAX, Ordering::Relaxed);
                     self.parts.clear();
                     continue;
                 }
@@ -228,17 +234,15 @@ impl<S: Ranges> Reader<S> {
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
         let source = self.source.clone();
         let stays_single = self.stays_single.clone();
-        let mut unread = range.clone();
+        let wanted = range.clone();
 
         let mut task = JoinSet::new();
         task.spawn(async move {
-            if let Some(mut stream) = source.read_part(unread.clone()).await {
-                while let Some(Ok(piece)) = stream.next().await {
-                    unread.start += piece.len() as u64;
-                    _ = sender.send(piece).await;
-                }
+            let Ok(opened) = source.read_part(wanted).await else { return };
+            let Some(mut stream) = opened else { return stays_single.store(true, Ordering::Relaxed) };
+            while let Some(Ok(piece)) = stream.next().await {
+                _ = sender.send(piece).await;
             }
-            stays_single.fetch_or(!unread.is_empty(), Ordering::Relaxed);
         });
         Part { rest: range, pieces, _task: task, _memory: memory }
     }

@@ -15,6 +15,8 @@ enum Fault {
     /// Of the parts that begin at or after this offset.
     Refuses(u64),
     Truncates(u64),
+    /// Only the part at this offset.
+    Fails(u64),
     NeverAnswersParts,
 }
 
@@ -77,13 +79,14 @@ impl Ranges for Source {
         Ok(self.send(range))
     }
 
-    async fn read_part(&self, range: Range<u64>) -> Option<Pieces<()>> {
+    async fn read_part(&self, range: Range<u64>) -> Result<Option<Pieces<()>>, ()> {
         self.counts.lock().parts += 1;
         match self.fault {
-            Fault::Refuses(from) if range.start >= from => None,
-            Fault::Truncates(from) if range.start >= from => Some(self.send(range.start..range.end - 1)),
+            Fault::Refuses(from) if range.start >= from => Ok(None),
+            Fault::Truncates(from) if range.start >= from => Ok(Some(self.send(range.start..range.end - 1))),
+            Fault::Fails(at) if range.start == at => Err(()),
             Fault::NeverAnswersParts => std::future::pending().await,
-            _ => Some(self.send(range)),
+            _ => Ok(Some(self.send(range))),
         }
     }
 }
@@ -100,15 +103,20 @@ async fn eight_connections_deliver_the_bytes_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_failed_part_one_connection_reads_the_rest() {
+async fn after_a_refusal_or_many_failures_one_connection_reads_the_rest() {
     for (fault, mains, parts_max) in
-        [(Fault::Refuses(0), 1, 7), (Fault::Refuses(80 * MIB), 2, 16), (Fault::Truncates(80 * MIB), 2, 16)]
+        [(Fault::Refuses(0), 1, 7), (Fault::Refuses(80 * MIB), 2, 16), (Fault::Truncates(0), 6, 45)]
     {
         let source = Source::new(fault);
         source.check_read(0, Limits::default()).await;
         let counts = source.counts.lock();
         assert!(counts.mains == mains && counts.parts <= parts_max, "{fault:?}: {} {}", counts.mains, counts.parts);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_one_failure_the_read_goes_on_over_several_connections() {
+    assert!(Source::new(Fault::Fails(16 * MIB)).check_read(0, Limits::default()).await < 0.25);
 }
 
 #[tokio::test(start_paused = true)]

@@ -81,7 +81,7 @@ impl Ranges for LargeBlob {
         Ok(retry::Policy::default().run(open).await?.into_pieces())
     }
 
-    async fn read_part(&self, range: Range<u64>) -> Option<Pieces<Error>> {
+    async fn read_part(&self, range: Range<u64>) -> Result<Option<Pieces<Error>>, Error> {
         // A 429 goes into the inner result, so that it is not retried.
         let open = || async {
             match in_time(self.open_part(range.clone())).await {
@@ -89,8 +89,8 @@ impl Ranges for LargeBlob {
                 opened_or_limited => Ok(opened_or_limited),
             }
         };
-        let part = retry::Policy::default().run(open).await.ok()?.ok()?;
-        (!part.is_skipping() && part.size == self.size).then(|| part.into_pieces())
+        let part = retry::Policy::default().run(open).await?.ok();
+        Ok(part.filter(|part| !part.is_skipping() && part.size == self.size).map(Blob::into_pieces))
     }
 }
 

@@ -37,6 +37,8 @@ const CHUNK_BYTES_MAX: u64 = 32 << 20;
 /// Smallest chunk that is sent beside others, and the number of these for all uploads together.
 const PARALLEL_CHUNK_BYTES_MIN: u64 = 16 << 20;
 const PARALLEL_CHUNKS_MAX: usize = 2 * CONNECTIONS_MAX;
+/// After so many parallel attempts that have delivered no chunk, the link is taken to be too weak for several connections.
+const FRUITLESS_PARALLEL_ATTEMPTS_MAX: u32 = 3;
 /// Registries allow 10,000 chunks.
 const CHUNKS_MAX: u64 = 9_000;
 /// Number of breaks in a row without progress after which an upload fails.
@@ -85,12 +87,11 @@ impl Uploads {
 impl Remote {
     pub(super) async fn upload(&self, repository: &RepositoryName, feed: &Feed<'_>) -> Result<(), Error> {
         let (key, mut breaks, mut best) = ((repository.clone(), feed.digest), 0, 0);
-        let mut takes_parallel_chunks = true;
+        let mut parallel_attempts_left = FRUITLESS_PARALLEL_ATTEMPTS_MAX;
         loop {
             let earlier = self.uploads.unfinished.lock().get(&key).cloned();
             let chunks = if earlier.is_some() { self.host.chunks() } else { Chunks::Refused };
-            // After two breaks in a row without progress, the link may be too weak for several connections.
-            let may_send_in_parallel = takes_parallel_chunks && breaks < 2;
+            let may_send_in_parallel = parallel_attempts_left > 0;
             let mut attempt =
                 Attempt { earlier, chunks, may_send_in_parallel, reached: 0, has_failed_in_parallel: false };
             let result = self.attempt(repository, feed, &mut attempt).await;
@@ -106,7 +107,7 @@ impl Remote {
             match result {
                 // A proxy may refuse all chunks.
                 Err(Error::Registry(error)) if attempt.has_failed_in_parallel && reached == 0 && !is_break(&error) => {
-                    takes_parallel_chunks = false;
+                    parallel_attempts_left = 0;
                     self.uploads.unfinished.lock().remove(&key);
                 }
                 Err(Error::Registry(error)) if chunks != Chunks::Refused && refuses_chunks(&error) => {
@@ -114,6 +115,7 @@ impl Remote {
                     self.uploads.unfinished.lock().remove(&key);
                 }
                 Err(Error::Registry(error)) if is_break(&error) => {
+                    parallel_attempts_left -= u32::from(attempt.has_failed_in_parallel && reached <= best);
                     (breaks, best) = (if reached > best { 1 } else { breaks + 1 }, best.max(reached));
                     if breaks > BREAKS_MAX || matches!(error, crate::Error::Connect { .. }) {
                         return Err(error.into());

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use flotilla_base::limits::{BEGUN_WAIT_MAX, Charge, Class, Pass, Pool, Resource};
 use flotilla_client::parallel::{self, SpareMemory};
 use memmap2::MmapMut;
+use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use rustix::{
     fs::{Mode, OFlags},
@@ -18,7 +19,10 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
 
 /// Maximum size of one buffer.
 pub(crate) const BUFFER_MAX: usize = 16 * PAGE;
@@ -29,6 +33,9 @@ pub(crate) const SPILL_DEFAULT: usize = 2 * 1024 * 1024 * 1024;
 /// Longest wait for a memory page; then the rest of the buffer is written to disk. Parts in flight return their pages soon,
 /// stalled clients do not.
 const MEMORY_WAIT: Duration = Duration::from_millis(25);
+/// No upload gets spare memory for this time after a buffer has spilled: there are then many uploads, which together have enough
+/// connections.
+const CROWDED_TIME: Duration = Duration::from_secs(5);
 /// Bytes collected before they are written to the spill file.
 const BATCH: usize = 256 * 1024;
 
@@ -44,6 +51,7 @@ struct Inner {
     pages: PagePool,
     /// For buffers beyond `memory`, and for reads over several connections.
     spare: SpareMemory,
+    last_spill: Mutex<Option<Instant>>,
     metrics: Metrics,
 }
 
@@ -52,7 +60,15 @@ impl Budget {
     pub fn new(memory: usize, disk: usize, folder: PathBuf, spare: SpareMemory, metrics: Metrics) -> Self {
         let memory = Arc::new(Semaphore::new((memory / PAGE).clamp(1, Semaphore::MAX_PERMITS)));
         let disk = Pool::new(disk.max(BUFFER_MAX) as u64);
-        Self(Arc::new(Inner { memory, disk, folder, pages: PagePool::default(), spare, metrics }))
+        Self(Arc::new(Inner {
+            memory,
+            disk,
+            folder,
+            pages: PagePool::default(),
+            spare,
+            last_spill: Mutex::default(),
+            metrics,
+        }))
     }
 
     pub(super) fn spare_memory(&self) -> &SpareMemory {
@@ -98,8 +114,12 @@ impl Budget {
         }
     }
 
-    /// An empty buffer that needs neither the budget's own memory nor the disk. `None` if no memory is spare.
+    /// An empty buffer that needs neither the budget's own memory nor the disk. `None` if no memory is spare, or
+    /// if many uploads are running.
     pub(super) fn spare_buffer(&self) -> Option<Buffer> {
+        if self.0.last_spill.lock().is_some_and(|at| at.elapsed() < CROWDED_TIME) {
+            return None;
+        }
         Some(Buffer { spare: Some(self.0.spare.try_take(BUFFER_MAX as u64)?), ..self.buffer() })
     }
 }
@@ -291,6 +311,7 @@ impl Buffer {
         let has_memory = self.is_spare() || permit.is_some();
         self.page = has_memory.then(|| Page::new(permit, &self.budget).ok()).flatten();
         if self.page.is_none() {
+            *self.budget.0.last_spill.lock() = Some(Instant::now());
             self.spill = Some(Spill::default());
         }
     }

@@ -8,6 +8,8 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 /// A signature rounds its start down to a whole second, so a very short-lived URL could expire before the client follows it.
 const URL_LIFE_MIN: Duration = Duration::from_secs(10);
+/// For `storage.redirect.above`.
+const REDIRECT_ABOVE_DEFAULT: u64 = 256 << 10;
 
 /// Options set by the operator, and time limits.
 #[derive(Clone, Debug)]
@@ -121,10 +123,10 @@ impl Settings {
             upstreams,
             delete: storage.delete,
             actors: config.web.ui.is_enabled() || config.web.api.is_enabled(),
-            redirect: storage.redirect,
-            redirect_above: storage.redirect_above.0,
-            redirects_closed_ranges: storage.has_redirect_size,
-            sends_large_layers: !storage.has_redirect_rules,
+            redirect: storage.redirects(),
+            redirect_above: storage.redirect_above.map_or(REDIRECT_ABOVE_DEFAULT, |size| size.0),
+            redirects_closed_ranges: storage.redirect_above.is_some(),
+            sends_large_layers: !storage.has_redirect_rules(),
             redirect_networks: storage.redirect_networks.clone(),
             sparse_indexes: validation.sparse_indexes,
             layer_urls: LayerUrls { allow: validation.allowed_urls.clone(), deny: validation.denied_urls.clone() },

@@ -77,6 +77,8 @@ impl Project {
         command.args(["-euc", &format!("{FUNCTIONS}{script}")]).current_dir(self.dir.path());
         command.env("DOCKER_HOST", self.dockerd.host()).env("DOCKER_CONFIG", self.dir.path().join("docker"));
         command.env("COMPOSE_FILE", format!("{DEPLOY}/compose/compose.yml")).env("COMPOSE_PROJECT_NAME", "test");
+        // The clients of the test are outside of the engine's network namespace.
+        command.env("FLOTILLA_PUBLISH", "5000");
         // The container names of Compose v1, even if upgrade-garage.sh finds v2.
         command.env("COMPOSE_COMPATIBILITY", "true");
         run(command.env("COMPOSE_HTTP_TIMEOUT", "180"), LIMIT).await

@@ -8,7 +8,7 @@ use flotilla_tests::{
     tmpfs::Tmpfs,
 };
 use futures_util::{StreamExt as _, stream};
-use http_body_util::{BodyExt as _, StreamBody};
+use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use parking_lot::Mutex;
 use std::{
@@ -55,8 +55,7 @@ fn range_of(asked: &Asked) -> Option<Range<usize>> {
 /// A response that announces `length` bytes, sends these, and then stalls or breaks off.
 fn incomplete(mut response: Reply, length: usize, bytes: Bytes, stalls: bool) -> Reply {
     let end = if stalls { stream::pending().left_stream() } else { stream::empty().right_stream() };
-    *response.body_mut() =
-        http_body_util::BodyExt::boxed(StreamBody::new(stream::iter([Ok(Frame::data(bytes))]).chain(end)));
+    *response.body_mut() = BodyExt::boxed(StreamBody::new(stream::iter([Ok(Frame::data(bytes))]).chain(end)));
     response.headers_mut().insert("content-length", length.into());
     response
 }

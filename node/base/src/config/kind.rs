@@ -150,7 +150,7 @@ macro_rules! optional {
         }
     )+};
 }
-optional!(super::Room, String, PathBuf, bool, usize, Host, Vec<Network>);
+optional!(super::Room, super::sections::storage::ByteCount, String, PathBuf, bool, usize, Host, Vec<Network>);
 
 /// `None` for `off`.
 impl Kind for Option<Duration> {

@@ -31,7 +31,7 @@ fn the_default_file_of_the_image_starts_with_one_notice_per_ignored_key() {
     assert_eq!(config.data_dir, PathBuf::from("/data/flotilla"));
     assert_eq!((config.http.addr.as_str(), config.http.drain_timeout), (":5000", Duration::from_secs(600)));
     assert_eq!(
-        (config.storage.delete, config.storage.redirect, config.log.access_log),
+        (config.storage.delete, config.storage.redirects(), config.log.access_log),
         (false, true, AccessLog::Structured)
     );
     assert_eq!(config.storage.upload_age, Duration::from_secs(168 * 3600));
@@ -778,7 +778,10 @@ storage: {filesystem: {rootdirectory: /x}, redirect: {disable: false, disable: t
     assert_eq!((config.http.addr.as_str(), config.log.level), (":2", Level::Error));
     assert!(config.http.tls.is_some(), "sections are merged");
     assert!(config.http.headers["x-a"] == "a" && config.http.headers["x-b"] == "c");
-    assert!(!config.storage.delete && !config.storage.redirect && config.data_dir.starts_with("/x"), "but not storage");
+    assert!(
+        !config.storage.delete && !config.storage.redirects() && config.data_dir.starts_with("/x"),
+        "but not storage"
+    );
     let keys: Vec<_> = notices.iter().map(|notice| notice.key.as_str()).collect();
     assert_eq!(keys, ["http", "log.level", "storage", "storage.redirect.disable"]);
     assert!(notices.iter().all(|notice| notice.to_string().contains("more than once")), "{notices:?}");

@@ -110,11 +110,6 @@ impl Base {
         Self { prefix, budget, lifecycle, metrics, requests, transfers }
     }
 
-    /// Number of the objects and parts that are being sent.
-    fn running_transfers(&self) -> usize {
-        TRANSFERS_MAX - self.transfers.available_permits()
-    }
-
     pub(super) fn path(&self, key: &Key) -> String {
         format!("{}{key}", self.prefix)
     }

@@ -87,11 +87,8 @@ impl Writer {
 
         // If the next part would have to wait for one of these, the store is the bottleneck.
         let is_held_up = upload.running_ordinary() + usize::from(!is_spare) >= ordinary_max;
-        let base = self.bucket.base();
-        // Many uploads at once have enough connections together.
-        let needs_connection = is_held_up && upload.is_quick && base.running_transfers() <= CONNECTIONS_MAX;
-        let budget = &base.budget;
-        let spare = needs_connection.then(|| budget.spare_buffer()).flatten();
+        let budget = &self.bucket.base().budget;
+        let spare = (is_held_up && upload.is_quick).then(|| budget.spare_buffer()).flatten();
         let next = spare.unwrap_or_else(|| budget.buffer_on(self.disk.clone()));
         upload.send(std::mem::replace(&mut self.buffer, next))
     }

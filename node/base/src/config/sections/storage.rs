@@ -14,7 +14,6 @@ use std::{path::PathBuf, time::Duration};
 
 /// Keys of the section that are not drivers.
 pub(in crate::config) const GENERAL_KEYS: [&str; 5] = ["cache", "delete", "maintenance", "redirect", "tag"];
-const REDIRECT_RULES: [&str; 3] = ["storage.redirect.disable", "storage.redirect.above", "storage.redirect.networks"];
 
 section! {
     /// Section `storage`.
@@ -22,14 +21,14 @@ section! {
     pub struct Storage {
         /// Allows clients to delete manifests, tags and blobs.
         delete: bool = "storage.delete.enabled", "false";
-        /// Serves all blob downloads through the node instead of redirecting clients to the object store. If none of
-        /// `disable`, `above` and `networks` is set, a node also [serves a few large layers at a
-        /// time](storage.md#redirects). Write `false` to have those redirected too.
-        "storage.redirect.disable", "false";
+        /// `true` serves all blob downloads through the node instead of redirecting clients to the object store. If none
+        /// of `disable`, `above` and `networks` is set, a node redirects most downloads, but [serves a few large layers
+        /// at a time](storage.md#redirects). `false` redirects those too.
+        redirect_disabled: Option<bool> = "storage.redirect.disable";
         /// [Redirects](storage.md#redirects) a download to the object store only if the blob or requested range is
-        /// larger than this size. `0B` redirects downloads of any size. Ranges with a stated end are redirected only if
-        /// this key is set.
-        redirect_above: ByteCount = "storage.redirect.above", "256KiB";
+        /// larger than this size. `0B` redirects downloads of any size. If it is not set, the size is `256KiB`, and
+        /// ranges with a stated end are never redirected.
+        redirect_above: Option<ByteCount> = "storage.redirect.above";
         /// Limits redirects to clients in these networks (CIDR ranges). When it is set, blobs in the node's blob cache
         /// are served directly even to those clients. By default, all clients are redirected.
         redirect_networks: Option<Vec<Network>> = "storage.redirect.networks";
@@ -41,13 +40,19 @@ section! {
         fn(loader) {
             /// The storage driver.
             driver: Driver = loader.driver();
-            /// `storage.redirect.disable`, negated
-            redirect: bool = !loader.read::<bool>("storage.redirect.disable");
-            /// True if the operator has decided which downloads are redirected.
-            has_redirect_rules: bool = REDIRECT_RULES.into_iter().any(|key| loader.is_written(key));
-            /// True if that includes a size, which also applies to ranges with a stated end.
-            has_redirect_size: bool = loader.is_written("storage.redirect.above");
         }
+    }
+}
+
+impl Storage {
+    /// False if the nodes send all blobs.
+    pub fn redirects(&self) -> bool {
+        self.redirect_disabled != Some(true)
+    }
+
+    /// True if the operator has decided which downloads are redirected.
+    pub fn has_redirect_rules(&self) -> bool {
+        self.redirect_disabled.is_some() || self.redirect_above.is_some() || self.redirect_networks.is_some()
     }
 }
 

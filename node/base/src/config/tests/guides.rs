@@ -55,7 +55,7 @@ fn s3_by_variables_over_the_file_of_the_image() {
     let Driver::S3(s3) = &config.storage.driver else { panic!("{config:?}") };
     assert_eq!((s3.bucket.as_str(), s3.region_endpoint.as_deref()), ("docker", Some("http://minio:9000")));
     assert_eq!((s3.access_key.as_deref(), s3.secret_key.as_deref()), (Some("AKIA1"), Some("True")));
-    assert!(!s3.secure && s3.force_path_style && config.storage.delete && !config.storage.redirect);
+    assert!(!s3.secure && s3.force_path_style && config.storage.delete && !config.storage.redirects());
     assert_eq!((config.pages.catalog, config.pages.tags), (5_000, 100_000));
 }
 

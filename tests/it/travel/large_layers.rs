@@ -209,7 +209,7 @@ async fn a_late_client_gets_the_start_of_a_layer_that_the_disk_has_no_room_for()
     // The download never gets its last byte.
     let upstream = source(|asked| match range_of(asked) {
         Some(range) if range.end < SIZE => send_layer(asked, Habit::Honest),
-        Some(_) => reply(429, &[], ""),
+        Some(rest) => incomplete(send_layer(asked, Habit::Honest), rest.len(), LAYER.slice(rest.start..SIZE - 1), true),
         None => incomplete(reply(200, &[], ""), SIZE, LAYER.slice(..SIZE - 1), true),
     })
     .await;

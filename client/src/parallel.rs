@@ -81,7 +81,7 @@ impl fmt::Debug for SpareMemory {
     }
 }
 
-/// What the further connections of a transfer may use.
+/// The memory and the rate for the further connections of a transfer.
 #[derive(Clone, Debug, Default)]
 pub struct Limits {
     /// For the parts that wait for their turn.

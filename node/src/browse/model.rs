@@ -24,7 +24,7 @@ const CARD_BYTES_MAX: usize = 64 << 10;
 const LICENSE_BYTES_MAX: usize = 80;
 const LICENSE_ANNOTATION: &str = "org.opencontainers.image.licenses";
 
-/// What the manifest of a model has: some facts, and the blobs with further ones.
+/// The facts in the manifest of a model, and the blobs with further ones.
 pub(super) struct Clues {
     manifest: Digest,
     format: &'static str,

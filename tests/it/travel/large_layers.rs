@@ -33,7 +33,7 @@ static LAYER: LazyLock<Bytes> = LazyLock::new(|| {
 });
 static DIGEST: LazyLock<String> = LazyLock::new(|| digest_of(&LAYER));
 
-/// How a source answers requests for the layer. Unless it refuses ranges, a request for the whole layer stalls in the second part.
+/// The answers of a source for the layer. Unless it refuses ranges, a request for the whole layer stalls in the second part.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Habit {
     Honest,

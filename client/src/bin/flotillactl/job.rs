@@ -37,7 +37,7 @@ pub(crate) struct Job {
     image_turns: Turns<(RepositoryName, Digest)>,
 }
 
-/// How a copy sets its tag.
+/// The terms on which a copy sets its tag.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct TagTerms {
     pub(crate) if_absent: bool,

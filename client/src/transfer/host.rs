@@ -25,6 +25,8 @@ static HOSTS: Mutex<BTreeMap<String, Weak<Host>>> = Mutex::new(BTreeMap::new());
 #[derive(Default)]
 pub(super) struct Host {
     pause: Mutex<Option<Pause>>,
+    /// True if the last download of a manifest has not ended with a 429.
+    has_quota: tokio::sync::Mutex<bool>,
     chunks: Mutex<Chunks>,
     /// The last `OCI-Chunk-Min-Length`.
     stated_chunk: Mutex<Option<u64>>,
@@ -65,6 +67,26 @@ impl Host {
         }
         sleep_until(until).await;
         Ok(())
+    }
+
+    /// Runs the download of a manifest, which registries count against their quotas. Until one has shown that quota is left,
+    /// downloads run one at a time, so that many copies at once do not each get a 429.
+    pub(super) async fn within_quota<T>(&self, download: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let is_over_quota = |result: &Result<T, Error>| result.as_ref().is_err_and(|error| error.limit().is_some());
+
+        let mut has_quota = self.has_quota.lock().await;
+        if !*has_quota {
+            let result = download.await;
+            *has_quota = !is_over_quota(&result);
+            return result;
+        }
+        drop(has_quota);
+
+        let result = download.await;
+        if is_over_quota(&result) {
+            *self.has_quota.lock().await = false;
+        }
+        result
     }
 
     /// Begins a pause if the error is a 429.

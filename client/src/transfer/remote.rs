@@ -5,7 +5,7 @@ use crate::{
     Registry, harbor,
     http::Answer,
     parallel::Limits,
-    registry::{ACCEPT, Upload, digest_of, is_referrers_list, refused},
+    registry::{ACCEPT, Manifest, Upload, digest_of, is_referrers_list, refused},
     retry::{Policy, is_transient},
 };
 use async_trait::async_trait;
@@ -143,6 +143,10 @@ impl Remote {
         Policy::default().run(once).await?
     }
 
+    async fn get_manifest(&self, repository: &RepositoryName, reference: &Reference) -> Result<Manifest, crate::Error> {
+        self.host.within_quota(self.ask(|| self.registry.get_manifest(repository, reference))).await
+    }
+
     pub(super) fn silent(&self) -> crate::Error {
         crate::Error::Exchange {
             address: self.address.clone(),
@@ -193,7 +197,7 @@ impl Remote {
         if self.resolve(repository, reference).await?.is_some() {
             return Ok(false);
         }
-        match self.ask(|| self.registry.get_manifest(repository, reference)).await {
+        match self.get_manifest(repository, reference).await {
             Ok(_) => Ok(false),
             Err(error) if is_absent(&error) && CODES.iter().any(|code| error.has_code(code)) => Ok(true),
             Err(error) => Err(error.into()),
@@ -326,16 +330,14 @@ impl Source for Remote {
         let digest = match (reference, stated) {
             (Reference::Digest(digest), _) => *digest,
             (Reference::Tag(_), Some(digest)) => digest,
-            (Reference::Tag(_), None) => {
-                digest_of(&self.ask(|| self.registry.get_manifest(repository, reference)).await?.body)
-            }
+            (Reference::Tag(_), None) => digest_of(&self.get_manifest(repository, reference).await?.body),
         };
         Ok(Some(Head { digest, pushed: answer.text(&PUSHED).and_then(time::parse) }))
     }
 
     async fn manifest(&self, repository: &RepositoryName, digest: Digest) -> Result<Document, Error> {
         let reference = Reference::Digest(digest);
-        match self.ask(|| self.registry.get_manifest(repository, &reference)).await {
+        match self.get_manifest(repository, &reference).await {
             Err(error) if is_absent(&error) => Err(Error::Missing(format!("the manifest {digest}"))),
             Err(error) => Err(error.into()),
             Ok(manifest) => Document::new(digest, &manifest.media_type, manifest.body),

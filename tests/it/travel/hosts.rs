@@ -79,8 +79,7 @@ async fn one_429_pauses_all_requests_to_its_host() {
     let mirror =
         with_rules(1, json!([{"name": "a", "from": front.url, "repositories": ["app"]}])).start().await.unwrap();
     until_rule(&mirror.nodes[0], "an attempt for each tag", |rule| rule["failing"] == 20).await;
-    // Four copies run at once.
-    assert!(front.seen().into_iter().filter(is_counted).count() <= 4);
+    assert_eq!(front.seen().into_iter().filter(is_counted).count(), 1);
 }
 
 #[tokio::test]

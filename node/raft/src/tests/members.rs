@@ -3,6 +3,7 @@
 use super::cluster::{Cluster, holds, soon, until, write};
 use crate::{
     ChangeError, NodeChange, RaftStore,
+    members::CHANGE_TIMEOUT,
     port::service::Peer,
     storage::{
         identity::{IdentityFile, Member},
@@ -346,7 +347,10 @@ async fn a_node_of_another_cluster_is_not_told_that_it_was_removed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_waits_for_a_majority_does_not_keep_a_moved_node_away() {
-    let mut cluster = Cluster::started(3).await;
+    // A leader begins no change after its lease has ended, so the lease must outlast the kills.
+    let mut cluster = Cluster::new(3);
+    cluster.options.election_max = CHANGE_TIMEOUT;
+    cluster.start_all().await;
     let spare = start_new(&mut cluster).await;
     let spare_id = id(&cluster, spare);
     let leader = cluster.leader().await;

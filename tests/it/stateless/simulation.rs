@@ -36,7 +36,7 @@ async fn a_thousand_machines_need_a_small_multiple_of_the_time_of_one() {
     // With failures, the copies vary widely between seeds.
     let mut copies = failing.copies;
     for seed in [2, 3] {
-        copies += rows_of(&simulate(&format!("--mebibytes 256 --seed {seed}")).await)[3].copies;
+        copies += rows_of(&simulate(&format!("--mebibytes 256 --only fail --seed {seed}")).await)[0].copies;
     }
     assert!((1.0..1.5).contains(&(copies / 3.0)), "{copies} in three rollouts");
 }
@@ -45,7 +45,7 @@ async fn a_thousand_machines_need_a_small_multiple_of_the_time_of_one() {
 async fn the_24_machines_of_the_benchmark_need_less_than_twice_the_time_of_one_on_average() {
     let mut slowdowns = Vec::new();
     for seed in 1..=10 {
-        let table = simulate(&format!("--machines 8 --mebibytes 4 --seed {seed}")).await;
+        let table = simulate(&format!("--only rollout.sh --seed {seed}")).await;
         let benchmark = &rows_of(&table)[0];
         assert!((1.0..1.1).contains(&benchmark.copies), "{table}");
         slowdowns.push(benchmark.slowdown);

@@ -34,6 +34,9 @@ struct Arguments {
     /// Size of their image in MiB.
     #[arg(long, default_value_t = 1_024, value_parser = clap::value_parser!(u16).range(4..=16_384))]
     mebibytes: u16,
+    /// Runs only the scenarios whose names contain this text.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    only: String,
 }
 
 fn main() -> anyhow::Result<()> {
@@ -45,8 +48,9 @@ fn main() -> anyhow::Result<()> {
     )?;
     writeln!(out, "|---|---:|---:|---:|---:|---:|")?;
 
-    for scenario in Scenario::all(arguments.machines.into(), arguments.mebibytes.into()) {
-        let outcome = Rollout::new(&scenario, arguments.seed).run()?;
+    let scenarios = Scenario::all(arguments.machines.into(), arguments.mebibytes.into());
+    for scenario in scenarios.iter().filter(|scenario| scenario.name.contains(&arguments.only)) {
+        let outcome = Rollout::new(scenario, arguments.seed).run()?;
         writeln!(
             out,
             "| {} | {} | {:.1} | {:.1} | {:.1} | {:.2} |",

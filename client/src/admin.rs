@@ -11,6 +11,7 @@ use crate::http::{Client, Settings};
 use crate::text::pem;
 use bytes::Bytes;
 use flotilla_proto::admin::requests::{AdminRequest, Request as Operation};
+use flotilla_proto::oci::ErrorCode;
 use flotilla_proto::wire::cluster::{OperatorRequest, operator_client::OperatorClient};
 use http::Request;
 use std::{
@@ -105,6 +106,8 @@ pub enum Error {
     Refused {
         /// Status code.
         status: u16,
+        /// The code that tells programs the kind of error, like `NOT_FOUND`.
+        code: String,
         /// Error message of the node.
         text: String,
     },
@@ -125,7 +128,11 @@ impl Node {
             Self::Api(api) => {
                 if !R::IS_PUBLIC {
                     let text = "this needs the socket or the cluster port of a node, not its public port".to_owned();
-                    return Err(Error::Refused { status: http::StatusCode::FORBIDDEN.as_u16(), text });
+                    return Err(Error::Refused {
+                        status: http::StatusCode::FORBIDDEN.as_u16(),
+                        code: ErrorCode::Denied.to_string(),
+                        text,
+                    });
                 }
                 api.ask(R::NAME, &request).await?
             }
@@ -133,7 +140,7 @@ impl Node {
             Self::Port(port) => ask_port(port, json()?).await?,
         };
         if !(200..300).contains(&status) {
-            return Err(Error::Refused { status, text: reason(&body) });
+            return Err(refusal(status, &body));
         }
         serde_json::from_slice(&body).map_err(|error| Error::Answer(error.into()))
     }
@@ -161,10 +168,15 @@ async fn ask_socket(path: &Path, json: Bytes) -> Result<(u16, Bytes), Error> {
     Ok((answer.status.as_u16(), answer.body))
 }
 
-/// Error message of a response: `{"error": "…"}`, or at the public port as in `/v2/`.
-fn reason(body: &[u8]) -> String {
-    let words = serde_json::from_slice::<serde_json::Value>(body)
-        .ok()
-        .and_then(|body| Some(body["error"].as_str().or(body["errors"][0]["message"].as_str())?.to_owned()));
-    words.unwrap_or_else(|| String::from_utf8_lossy(body).into_owned())
+/// Reads `{"error": "…", "code": "…"}`, or at the public port the format of `/v2/`.
+fn refusal(status: u16, body: &[u8]) -> Error {
+    let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let first = &json["errors"][0];
+    let code = json["code"].as_str().or(first["code"].as_str()).unwrap_or(ErrorCode::Unknown.as_str());
+    let text = json["error"].as_str().or(first["message"].as_str());
+    Error::Refused {
+        status,
+        code: code.to_owned(),
+        text: text.map_or_else(|| String::from_utf8_lossy(body).into_owned(), str::to_owned),
+    }
 }

@@ -4,6 +4,7 @@ use super::Error;
 use crate::Registry;
 use bytes::Bytes;
 use flotilla_proto::admin::requests::{AdminRequest, OPERATIONS_PATH};
+use flotilla_proto::oci::ErrorCode;
 use http::{Method, StatusCode, header};
 use serde_json::Value;
 
@@ -32,7 +33,11 @@ impl Api {
             let text =
                 "this registry lacks the operation: it is not a Flotilla, or an older one, or api.enabled is false, or a proxy does not pass /api/v1/"
                     .to_owned();
-            return Err(Error::Refused { status: StatusCode::NOT_IMPLEMENTED.as_u16(), text });
+            return Err(Error::Refused {
+                status: StatusCode::NOT_IMPLEMENTED.as_u16(),
+                code: ErrorCode::Unsupported.to_string(),
+                text,
+            });
         }
         Ok((answer.status.as_u16(), answer.body))
     }

@@ -50,7 +50,10 @@ impl Orders {
 pub(crate) async fn retry_now(metadata: &dyn MetadataStore) -> anyhow::Result<String> {
     metadata.catch_up().await?;
     let (version, acme) = metadata.view()?.acme()?;
-    ensure!(version > 0, Refused("this cluster has never ordered a certificate: see http.tls.letsencrypt".to_owned()));
+    ensure!(
+        version > 0,
+        Refused::Conflict("this cluster has never ordered a certificate: see http.tls.letsencrypt".to_owned())
+    );
     if acme.attempts > 0 && acme.failure.is_empty() && acme.order.is_some() {
         return Ok("An order is under way. `flotillactl status` shows if it fails.".to_owned());
     }
@@ -60,7 +63,7 @@ pub(crate) async fn retry_now(metadata: &dyn MetadataStore) -> anyhow::Result<St
     };
     let change = wire::SetAcme { version: version + 1, acme: Some(wire::Acme { next_wall: 0, ..acme }) };
     let is_changed = metadata.change(change).await?.count == 1;
-    ensure!(is_changed, Refused("an order has just begun or ended: see `flotillactl status`".to_owned()));
+    ensure!(is_changed, Refused::Outdated("an order has just begun or ended: see `flotillactl status`".to_owned()));
     Ok(message.to_owned())
 }
 

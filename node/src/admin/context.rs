@@ -14,6 +14,7 @@ use crate::{
 };
 use flotilla_metadata::{self as metadata, MetadataStore, RequestInfo, Terms, View};
 use flotilla_proto::{
+    admin::Refused,
     browse::Stamp,
     metadata::changes::Change,
     oci::{Digest, ImageName, RepositoryName, Selector},
@@ -123,7 +124,7 @@ impl Context {
 
     pub(super) fn proxy(&self) -> Result<Proxy> {
         let absent = "the configuration of this node has no upstreams: add one to `proxy.upstreams`";
-        self.admin.proxy.read().clone().ok_or_else(|| Error::Refused(absent.to_owned()))
+        self.admin.proxy.read().clone().ok_or_else(|| Error::Refused(Refused::Disabled(absent.to_owned())))
     }
 
     /// The state with every acknowledged change.
@@ -146,7 +147,10 @@ impl Context {
     /// The sender's permission for a repository, which need not exist.
     pub(super) fn grant<K: Kind>(&self, name: RepositoryName) -> Result<Grant<K>> {
         let Some(user) = self.restricted_user() else { return Ok(Grant::of_operator(name, Some(self.request()))) };
-        let grant = user.policy.grant(&user.caller, &name).map_err(|denied| Error::Refused(denied.to_string()))?;
+        let grant = user
+            .policy
+            .grant(&user.caller, &name)
+            .map_err(|denied| Error::Refused(Refused::Denied(denied.to_string())))?;
         Ok(grant.for_request(user.request.clone()))
     }
 

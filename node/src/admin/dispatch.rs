@@ -9,11 +9,13 @@ use super::{
     handler::{Invocation, Operation},
     permissions::{Permission, User},
 };
-use crate::auth::Obstacle;
 use bytes::Bytes;
 use flotilla_base::limits::Class;
 use flotilla_metadata::{self as metadata, backup::fail_if_missing};
-use flotilla_proto::admin::requests::AdminRequest;
+use flotilla_proto::{
+    admin::{Refused, requests::AdminRequest},
+    oci::ErrorCode,
+};
 use flotilla_raft as raft;
 use http::StatusCode;
 use std::sync::Arc;
@@ -31,7 +33,10 @@ impl Admin {
         };
         match execute(Context::of_operator(self, operator), request.into()).await {
             Ok(json) => (StatusCode::OK.as_u16(), json),
-            Err(error) => error_response(status_of(&error), &error.describe(Obstacle::to_string)),
+            Err(error) => {
+                let (status, code) = classify(&error);
+                error_response(status, code, &error.describe())
+            }
         }
     }
 
@@ -40,7 +45,7 @@ impl Admin {
         let context = self.admit(user, &invocation.operation, &invocation.permissions).await?;
         let is_restricted = context.is_restricted;
         execute(context, invocation).await.map_err(|error| match error {
-            Error::NoRepository { name, .. } if is_restricted => Error::NoRepositoryForUser(name),
+            Error::NoRepository { name, .. } if is_restricted => Error::NoRepository { name, advice: None },
             error => error,
         })
     }
@@ -80,7 +85,11 @@ async fn execute<T: Send + 'static>(context: Context, invocation: Invocation<T>)
         let result = result.unwrap_or(Err(metadata::Error::Stopping.into()));
 
         // The log records a change that is in effect as a success, although its sender learns that the backup lacks it.
-        let status = result.as_ref().err().filter(|error| !error.is_in_effect()).map_or(StatusCode::OK, status_of);
+        let status = result
+            .as_ref()
+            .err()
+            .filter(|error| !error.is_in_effect())
+            .map_or(StatusCode::OK, |error| classify(error).0);
         if let Some(log) = &admin.audit
             && let Some(line) = event.and_then(|event| audit::line(&sender, &event, status.as_u16()))
         {
@@ -89,7 +98,7 @@ async fn execute<T: Send + 'static>(context: Context, invocation: Invocation<T>)
         drop(permit);
 
         // A retry would not help, so this is no temporary failure.
-        result.map_err(|error| if error.is_in_effect() { Error::Refused(error.to_string()) } else { error })
+        result.map_err(|error| if error.is_in_effect() { Refused::Conflict(error.to_string()).into() } else { error })
     });
 
     let running = {
@@ -114,13 +123,12 @@ fn take_permit(context: &Context) -> Option<Permit> {
     Some(Box::new(context.admin.restricted_requests.try_take(&name, Class::List, 1)?))
 }
 
-/// The status for operators, and for the audit log.
-fn status_of(error: &Error) -> StatusCode {
-    match error {
-        Error::Panicked(_) => StatusCode::INTERNAL_SERVER_ERROR,
-        Error::Forbidden(_) => StatusCode::FORBIDDEN,
-        error if error.is_refusal() => StatusCode::CONFLICT,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
+/// The status and the code for operators, and for the audit log.
+fn classify(error: &Error) -> (StatusCode, ErrorCode) {
+    match error.refusal().map(|refusal| refusal.status_and_code()) {
+        Some((status, code)) => (StatusCode::from_u16(status).unwrap_or(StatusCode::CONFLICT), code),
+        None if matches!(error, Error::Panicked(_)) => (StatusCode::INTERNAL_SERVER_ERROR, ErrorCode::Unknown),
+        None => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
     }
 }
 
@@ -131,14 +139,15 @@ fn unparsed(json: &[u8], error: &serde_json::Error) -> (u16, Bytes) {
     match name.filter(|name| !AdminRequest::NAMES.contains(&name.as_str())) {
         Some(name) => error_response(
             StatusCode::NOT_IMPLEMENTED,
+            ErrorCode::Unsupported,
             &format!("this node does not know {name:?} yet: upgrade it first"),
         ),
-        None => error_response(StatusCode::BAD_REQUEST, &format!("invalid request: {error}")),
+        None => error_response(StatusCode::BAD_REQUEST, ErrorCode::Invalid, &format!("invalid request: {error}")),
     }
 }
 
-pub(super) fn error_response(status: StatusCode, reason: &str) -> (u16, Bytes) {
-    (status.as_u16(), serde_json::json!({ "error": reason }).to_string().into())
+pub(super) fn error_response(status: StatusCode, code: ErrorCode, reason: &str) -> (u16, Bytes) {
+    (status.as_u16(), serde_json::json!({ "error": reason, "code": code.as_str() }).to_string().into())
 }
 
 /// Answers requests from the cluster port. Holds `admin` weakly, because it owns the Raft store that serves the port.
@@ -149,7 +158,7 @@ pub(crate) fn at_port(admin: &Arc<Admin>) -> raft::Answerer {
         Box::pin(async move {
             match admin {
                 Some(admin) => admin.answer(Operator::Port { from, certificate }, json).await,
-                None => error_response(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping"),
+                None => error_response(StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable, "the node is stopping"),
             }
         })
     })

@@ -1,4 +1,4 @@
-//! The errors of handlers. Each entry of the admin API chooses its own status for them.
+//! The errors of handlers. A refusal has the same status and code at every entry of the admin API.
 
 use crate::{
     auth::{self, Obstacle},
@@ -19,22 +19,17 @@ pub(crate) enum Error {
     /// The caller lacks a permission.
     #[error("{0}")]
     Forbidden(String),
-    /// The request does not name the subject of a permission.
-    #[error("{0}")]
-    Malformed(&'static str),
     #[error("too many concurrent operator requests; try again later")]
     Busy,
     /// The request is invalid, or impossible in the present state.
-    #[error("{0}")]
-    Refused(String),
-    /// The advice may name other repositories, so restricted users get [`Error::NoRepositoryForUser`] instead.
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    /// The advice may name other repositories, so it is removed for restricted users.
     #[error("there is no repository {name}{}", advice.iter().flat_map(|advice| ["; ", advice]).collect::<String>())]
     NoRepository { name: RepositoryName, advice: Option<String> },
-    #[error("there is no repository {0}")]
-    NoRepositoryForUser(RepositoryName),
-    /// A change of access is refused.
+    /// A refusal that the CLI and the web UI word differently.
     #[error(transparent)]
-    Access(auth::Error),
+    Obstacle(#[from] Obstacle),
     #[error(transparent)]
     Registry(registry::Error),
     #[error(transparent)]
@@ -62,32 +57,24 @@ impl Error {
         Self::Incomplete { advice: advice.into(), cause: Box::new(self) }
     }
 
-    /// True for the errors that operations answer with 409: the request is invalid, or impossible in the present state.
-    pub(crate) fn is_refusal(&self) -> bool {
-        use registry::Error::{
-            Cached, Conflict, DeletesDisabled, Forbidden, Invalid, ManifestUnknown, PreconditionFailed, ReadOnly,
-        };
+    /// `None` for a failure, after which the same request may succeed.
+    pub(crate) fn refusal(&self) -> Option<Refused> {
+        self.refusal_in_words_of(Obstacle::to_string)
+    }
+
+    pub(crate) fn refusal_in_words_of(&self, explain: ExplainObstacle) -> Option<Refused> {
         match self {
-            Self::Refused(_) | Self::NoRepository { .. } | Self::Access(_) => true,
-            Self::Registry(error) => matches!(
-                error,
-                Conflict(_)
-                    | Forbidden(_)
-                    | ManifestUnknown(_)
-                    | PreconditionFailed
-                    | Invalid(_)
-                    | ReadOnly
-                    | DeletesDisabled
-                    | Cached(_)
-            ),
-            Self::Incomplete { cause, .. } => cause.is_refusal(),
-            Self::Forbidden(_)
-            | Self::Malformed(_)
-            | Self::Busy
-            | Self::NoRepositoryForUser(_)
-            | Self::Metadata(_)
-            | Self::Panicked(_)
-            | Self::Failed(_) => false,
+            Self::Refused(refusal) => Some(refusal.clone()),
+            Self::Forbidden(reason) => Some(Refused::Denied(reason.clone())),
+            Self::NoRepository { .. } => Some(Refused::NoRepository(self.to_string())),
+            Self::Obstacle(obstacle) => Some(obstacle.refusal().saying(explain(obstacle))),
+            Self::Registry(error) => error.refusal(),
+            Self::Incomplete { advice, cause } => {
+                let refusal = cause.refusal_in_words_of(explain)?;
+                let message = format!("{advice}: {refusal}");
+                Some(refusal.saying(message))
+            }
+            Self::Busy | Self::Metadata(_) | Self::Panicked(_) | Self::Failed(_) => None,
         }
     }
 
@@ -97,30 +84,21 @@ impl Error {
     }
 
     /// The message with its causes.
-    pub(crate) fn describe(&self, explain: ExplainObstacle) -> String {
-        match self {
-            Self::Access(auth::Error::Obstacle(obstacle)) => explain(obstacle),
-            Self::Incomplete { advice, cause } => format!("{advice}: {}", cause.describe(explain)),
-            refusal if refusal.is_refusal() => refusal.to_string(),
-            failure => {
-                let causes = successors(Some(failure as &dyn std::error::Error), |error| error.source());
-                Vec::from_iter(causes.map(ToString::to_string)).join(": ")
-            }
+    pub(crate) fn describe(&self) -> String {
+        if let Some(refusal) = self.refusal() {
+            return refusal.to_string();
         }
-    }
-}
-
-impl From<Refused> for Error {
-    fn from(Refused(reason): Refused) -> Self {
-        Self::Refused(reason)
+        let causes = successors(Some(self as &dyn std::error::Error), |error| error.source());
+        Vec::from_iter(causes.map(ToString::to_string)).join(": ")
     }
 }
 
 impl From<auth::Error> for Error {
     fn from(error: auth::Error) -> Self {
         match error {
+            auth::Error::Refused(refusal) => Self::Refused(refusal),
+            auth::Error::Obstacle(obstacle) => Self::Obstacle(obstacle),
             auth::Error::Metadata(error) => Self::Metadata(error),
-            error => Self::Access(error),
         }
     }
 }
@@ -139,14 +117,9 @@ impl From<registry::Error> for Error {
 /// Features that also have background work report errors with `anyhow`, and mark a refusal with [`Refused`].
 impl From<anyhow::Error> for Error {
     fn from(error: anyhow::Error) -> Self {
-        if error.is::<Refused>() { Self::Refused(format!("{error:#}")) } else { Self::Failed(error) }
+        match error.downcast_ref::<Refused>() {
+            Some(refusal) => Self::Refused(refusal.clone().saying(format!("{error:#}"))),
+            None => Self::Failed(error),
+        }
     }
 }
-
-/// Returns [`Error::Refused`], with the arguments of `format!`.
-macro_rules! refuse {
-    ($($reason:tt)+) => {
-        return Err($crate::admin::error::Error::Refused(format!($($reason)+)))
-    };
-}
-pub(super) use refuse;

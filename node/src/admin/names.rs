@@ -1,8 +1,12 @@
 //! Repositories and images that operators name, and refusals that say what to try.
 
-use super::error::{Error, Result, refuse};
+use super::error::{Error, Result};
 use flotilla_metadata::{View, query::RepositoryId};
-use flotilla_proto::oci::{Digest, DigestPrefix, ImageName, RepositoryName, Selector};
+use flotilla_proto::{
+    admin::Refused,
+    oci::{Digest, DigestPrefix, ImageName, RepositoryName, Selector},
+    refuse,
+};
 use std::{collections::BTreeSet, fmt::Display, str::FromStr};
 
 /// Number of repositories in which the beginning of a digest is completed.
@@ -10,7 +14,7 @@ const SEARCHED_MAX: usize = 100;
 
 /// Parses a text that should be `what`.
 pub(super) fn parse<T: FromStr<Err: Display>>(text: &str, what: &str) -> Result<T> {
-    text.parse().map_err(|error| Error::Refused(format!("{text:?} is not a valid {what}: {error}")))
+    text.parse().map_err(|error| Error::Refused(Refused::Invalid(format!("{text:?} is not a valid {what}: {error}"))))
 }
 
 pub(super) fn repository_name(name: &str) -> Result<RepositoryName> {
@@ -20,6 +24,7 @@ pub(super) fn repository_name(name: &str) -> Result<RepositoryName> {
 pub(super) fn namespace(namespace: &str) -> Result<&str> {
     if namespace.contains('/') || repository_name(namespace).is_err() {
         refuse!(
+            Invalid,
             "{namespace:?} is not a namespace: write the part of a repository's name before its first slash, in lower case"
         );
     }
@@ -55,6 +60,7 @@ pub(super) fn image(view: &View, image: &ImageName) -> Result<Digest> {
     match found {
         Some(digest) => Ok(digest),
         None if is_deleted => refuse!(
+            NoImage,
             "{image} is deleted; `flotillactl undelete {image}` restores it, and `flotillactl trash {name}` shows its digest"
         ),
         None => Err(no_image(image)),
@@ -72,7 +78,10 @@ pub(super) fn reachable_image(view: &View, image: &ImageName, prefix: &DigestPre
 }
 
 fn no_image(image: &ImageName) -> Error {
-    Error::Refused(format!("there is no image {image}; `flotillactl tags {}` shows the tags", image.repository))
+    Error::Refused(Refused::NoImage(format!(
+        "there is no image {image}; `flotillactl tags {}` shows the tags",
+        image.repository
+    )))
 }
 
 /// Like [`image`], but the digest may also be that of a blob or of a deleted image.
@@ -98,7 +107,7 @@ pub(super) fn anywhere(view: &View, prefix: &DigestPrefix) -> Result<Option<Dige
 fn only(prefix: &DigestPrefix, found: Vec<Digest>) -> Result<Option<Digest>> {
     let mut found = BTreeSet::from_iter(found);
     if found.len() > 1 {
-        refuse!("several digests begin with {prefix}: write more of its digits");
+        refuse!(Invalid, "several digests begin with {prefix}: write more of its digits");
     }
     Ok(found.pop_first())
 }

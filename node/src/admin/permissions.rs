@@ -9,7 +9,7 @@ use crate::auth::{Caller, Delete, Policy, Pull, Push, Role};
 use flotilla_base::audit::cut;
 use flotilla_metadata::RequestInfo;
 use flotilla_proto::{
-    admin::namespaces::namespace_of,
+    admin::{Refused, namespaces::namespace_of},
     oci::{ImageName, RepositoryName},
 };
 
@@ -152,9 +152,9 @@ impl User {
         for (permission, subject) in permissions {
             let names = repositories(subject);
             let on_all = |has: &dyn Fn(&RepositoryName) -> bool| match names.is_empty() {
-                true => {
-                    Err(Error::Malformed("expected the name of a repository or an image, like team/app or team/app:v1"))
-                }
+                true => Err(Refused::Invalid(
+                    "expected the name of a repository or an image, like team/app or team/app:v1".to_owned(),
+                )),
                 false => Ok(names.iter().all(has)),
             };
             let is_met = match permission {

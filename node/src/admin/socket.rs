@@ -3,6 +3,7 @@
 use super::Operator;
 use bytes::Bytes;
 use flotilla_base::lifecycle::Lifecycle;
+use flotilla_proto::oci::ErrorCode;
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -73,6 +74,7 @@ where
             Ok(body) => answer(Operator::Socket { uid }, body.to_bytes()).await,
             Err(error) => super::dispatch::error_response(
                 StatusCode::BAD_REQUEST,
+                ErrorCode::Invalid,
                 &format!("failed to read the request: {error}"),
             ),
         };

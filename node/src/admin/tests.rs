@@ -107,7 +107,7 @@ fn tags_of(manifest: &ManifestHolders) -> String {
 
 fn refused<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
     let error = result.expect_err("refused");
-    assert!(error.is_refusal(), "{error:#}");
+    assert!(error.refusal().is_some(), "{error:#}");
     error.to_string()
 }
 

@@ -42,7 +42,7 @@ impl Choice {
             exists = true;
         }
         let tag = self.tag.as_ref().map(|tag| format!(":{tag}")).unwrap_or_default();
-        ensure!(exists, Refused(format!("{}{tag} was not found in the data of registry:2", self.repository)));
+        ensure!(exists, Refused::NotFound(format!("{}{tag} was not found in the data of registry:2", self.repository)));
         Ok(bases)
     }
 

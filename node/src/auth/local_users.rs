@@ -16,6 +16,7 @@ use super::{
 };
 use async_trait::async_trait;
 use flotilla_metadata::{self as metadata, View, clock};
+use flotilla_proto::{admin::Refused, refuse};
 use flotilla_proto::{admin::users::ChangePassword, metadata::SAFE_ACCESS_LEVEL, wire::metadata as wire};
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use tokio::task::spawn_blocking;
@@ -121,7 +122,9 @@ impl LocalUsers {
         records.admit_user(&name)?;
         records.ensure_users_may_change_access()?;
         if new_password == password {
-            return Err(Error::Invalid("the new password is the same as the current one".to_owned()).into());
+            return Err(
+                Error::Refused(Refused::Invalid("the new password is the same as the current one".to_owned())).into()
+            );
         }
 
         let changed = wire::LocalUser {
@@ -138,7 +141,7 @@ impl LocalUsers {
     pub(super) async fn apply(&self, change: wire::UserChange) -> Result<(), Error> {
         let conflict = format!("somebody else has just changed the user {}: try again", change.name);
         match self.apply_all(vec![change]).await? {
-            0 => Err(Error::Conflict(conflict)),
+            0 => Err(Error::Refused(Refused::Outdated(conflict))),
             _ => Ok(()),
         }
     }
@@ -184,7 +187,7 @@ pub(super) async fn hash_password(password: String) -> Result<String, Error> {
         None
     };
     if let Some(problem) = problem {
-        return Err(Error::Invalid(format!("a password {problem}")));
+        refuse!(Invalid, "a password {problem}");
     }
 
     let failed = |reason: String| Error::Metadata(metadata::Error::Unexpected(reason));

@@ -28,6 +28,7 @@ use super::{
 };
 use crate::{retention, warning::Warning};
 use flotilla_metadata::clock;
+use flotilla_proto::{admin::Refused, refuse};
 
 use flotilla_proto::{
     admin::{
@@ -118,13 +119,16 @@ impl AccessManagement<'_> {
         removes: Option<u64>,
     ) -> Result<Plan, Error> {
         let (plan, record) = self.prepare(text).await?;
-        let late =
-            || Error::Conflict(format!("somebody else has replaced version {replaces} of the policy: plan again"));
+        let late = || {
+            Error::Refused(Refused::Outdated(format!(
+                "somebody else has replaced version {replaces} of the policy: plan again"
+            )))
+        };
         if plan.version != replaces {
             return Err(late());
         }
         if let Some(ValidationError { place, problem, fix }) = plan.mistakes.first() {
-            return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
+            refuse!(Invalid, "{place}: {problem}; {fix}");
         }
         let Some(mut record) = record else {
             self.records.await_backup().await?;

@@ -1,5 +1,7 @@
 //! Refusals of the operations on accounts and namespaces.
 
+use flotilla_proto::admin::Refused;
+
 /// A refusal whose next step differs between the CLI and the web UI. `Display` gives the text for the CLI and the API, and
 /// `ui::sentences::obstacle` the text for a form.
 #[derive(Debug, thiserror::Error)]
@@ -29,6 +31,23 @@ pub(crate) enum Obstacle {
          `flotillactl namespace plan` and add its `--remove`"
     )]
     UnconfirmedRemovals { now: u64, later: u64 },
+}
+
+impl Obstacle {
+    /// Its kind, with the text for the CLI and the API.
+    pub(crate) fn refusal(&self) -> Refused {
+        let kind = match self {
+            Self::UnknownAccount { .. }
+            | Self::UnknownAccountToBlock { .. }
+            | Self::UnknownDirectoryUserToBlock { .. }
+            | Self::NameNotBound
+            | Self::UnknownNamespace(_) => Refused::NotFound,
+            Self::NamespaceInUse(_) => Refused::AlreadyExists,
+            Self::NoOwner(_) => Refused::Invalid,
+            Self::ImagesRunning { .. } | Self::UnconfirmedRemovals { .. } => Refused::Unconfirmed,
+        };
+        kind(self.to_string())
+    }
 }
 
 const FORCE_BLOCK: &str =

@@ -12,7 +12,7 @@ use flotilla_metadata::{
     self as metadata, MetadataStore, Terms, View,
     state::sites::{is_home, is_own},
 };
-use flotilla_proto::{metadata::changes::Change, wire::metadata as wire};
+use flotilla_proto::{admin::Refused, metadata::changes::Change, wire::metadata as wire};
 use parking_lot::{Mutex, RwLock};
 use sha2::{Digest as _, Sha256};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -37,18 +37,8 @@ const OUT_OF_TOUCH: NotVerified =
 /// Errors of requests about the policy, robots and logins.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The request is not valid.
-    #[error("{0}")]
-    Invalid(String),
-    /// The caller lacks a right that it wants to give.
-    #[error("{0}")]
-    Beyond(String),
-    /// There is no such record, or the caller may not see it.
-    #[error("{0}")]
-    Unknown(String),
-    /// The state does not allow the change.
-    #[error("{0}")]
-    Conflict(String),
+    #[error(transparent)]
+    Refused(#[from] Refused),
     /// A refusal that the CLI and the web UI word differently.
     #[error(transparent)]
     Obstacle(#[from] super::Obstacle),
@@ -239,9 +229,9 @@ impl Records {
         let url = if is_own(pairing) { &pairing.url } else { &pairing.peer_url };
         let home =
             if url.is_empty() { format!("the site with the replication rule {}", pairing.id) } else { url.clone() };
-        Err(Error::Beyond(format!(
+        Err(Error::Refused(Refused::Denied(format!(
             "this site is a standby, and gets its robots, its users and the settings of namespaces from its home: change them at {home}"
-        )))
+        ))))
     }
 
     /// Proposes a change, and returns the number of changed records.

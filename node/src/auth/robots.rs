@@ -21,6 +21,7 @@ use super::{
     records::{Error, Records, hash, unavailable},
 };
 use flotilla_metadata::{self as metadata, View, clock};
+use flotilla_proto::{admin::Refused, refuse};
 use flotilla_proto::{
     admin::access::ImportRobot,
     browse::Time,
@@ -154,15 +155,17 @@ pub(super) fn has_ended(secret: &wire::RobotSecret, mono: u64) -> bool {
 
 impl Allowed {
     fn parse(text: &str) -> Result<Self, Error> {
-        let wrong = |problem: &str| Error::Invalid(format!("{text:?} {problem}: write it like pay/**:pull,push"));
+        let wrong = |problem: &str| {
+            Error::Refused(Refused::Invalid(format!("{text:?} {problem}: write it like pay/**:pull,push")))
+        };
         let (pattern, rights) = text.trim().split_once(':').ok_or_else(|| wrong("specifies no permissions"))?;
         if !is_pattern(pattern) {
             return Err(wrong("does not begin with a pattern of repository names"));
         }
         let right = |name: &str| match Right::named(name.trim()) {
-            Some(Right::Manage) => {
-                Err(Error::Invalid("a robot cannot have `manage`: only people create robots".to_owned()))
-            }
+            Some(Right::Manage) => Err(Error::Refused(Refused::Invalid(
+                "a robot cannot have `manage`: only people create robots".to_owned(),
+            ))),
             right => right.ok_or_else(|| wrong("has permissions other than pull, push, delete, own, scan and report")),
         };
         let rights: BTreeSet<Right> = rights.split(',').map(right).collect::<Result<_, _>>()?;
@@ -171,7 +174,7 @@ impl Allowed {
 
     fn parse_list(allow: &[String], entries_max: usize) -> Result<Vec<Self>, Error> {
         if !(1..=entries_max).contains(&allow.len()) {
-            return Err(Error::Invalid(format!("a robot needs 1 to {entries_max} entries like pay/**:pull,push")));
+            refuse!(Invalid, "a robot needs 1 to {entries_max} entries like pay/**:pull,push");
         }
         allow.iter().map(|text| Self::parse(text)).collect()
     }
@@ -308,9 +311,9 @@ pub(crate) fn valid(allow: &[String]) -> Vec<String> {
 
 /// Anything but a name may be a secret, and is not repeated.
 pub(super) fn unknown(name: &str) -> Error {
-    Error::Unknown(if is_any_name(name) {
+    Error::Refused(Refused::NotFound(if is_any_name(name) {
         format!("there is no robot named {name}")
     } else {
         "this is not a valid robot name".to_owned()
-    })
+    }))
 }

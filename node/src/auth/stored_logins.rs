@@ -12,6 +12,7 @@ use flotilla_metadata::{
     clock::{self, millis},
     state::accounts::has_present_password,
 };
+use flotilla_proto::admin::Refused;
 use flotilla_proto::{
     admin::access::{self, LoginKind as Kind},
     browse::Time,
@@ -85,9 +86,9 @@ impl StoredLogins {
         let Workload { name, groups, source, .. } = workload.clone();
         let login = Some(wire::Login { name, groups, source, ..wire::Login::default() });
         let full = || {
-            Error::Conflict(format!(
+            Error::Refused(Refused::Conflict(format!(
                 "there are {SHARED_LOGINS_MAX} logins already, and the remaining capacity is reserved for human users"
-            ))
+            )))
         };
         self.begin(random_id(), Duration::from_millis(LIFE_MS), wire::BeginLogin { login, ..Default::default() })
             .await?
@@ -110,7 +111,7 @@ impl StoredLogins {
     }
 
     async fn begin_for(&self, person: &Person, purpose: Purpose<'_>) -> Result<Begun, Error> {
-        let life = self.sso.life_for(person).map_err(|error| Error::Conflict(error.to_string()))?;
+        let life = self.sso.life_for(person).map_err(|error| Error::Refused(Refused::Conflict(error.to_string())))?;
         let (kind, life, callback) = match purpose {
             Purpose::Client => (LoginKind::Client, life, None),
             Purpose::Api => (LoginKind::Client, life.min(API_LIFE), None),
@@ -140,10 +141,12 @@ impl StoredLogins {
 
     fn explain_refusal(&self, person: &Person, is_sign_in: bool) -> Result<Error, metadata::Error> {
         Ok(match accounts::check(&self.records.metadata.view()?.person(&person.key)?.unwrap_or_default()) {
-            Err(reason) => Error::Beyond(reason.to_string()),
-            Ok(()) if self.count()? >= LOGINS_MAX => Error::Conflict(format!("there are {LOGINS_MAX} logins already")),
-            Ok(()) if is_sign_in => Error::Beyond("this sign-in was used before".to_owned()),
-            Ok(()) => Error::Conflict("this account has just changed: try again".to_owned()),
+            Err(reason) => Error::Refused(Refused::Denied(reason.to_string())),
+            Ok(()) if self.count()? >= LOGINS_MAX => {
+                Error::Refused(Refused::Conflict(format!("there are {LOGINS_MAX} logins already")))
+            }
+            Ok(()) if is_sign_in => Error::Refused(Refused::Denied("this sign-in was used before".to_owned())),
+            Ok(()) => Error::Refused(Refused::Outdated("this account has just changed: try again".to_owned())),
         })
     }
 
@@ -295,7 +298,7 @@ impl StoredLogins {
 
     async fn revoke(&self, view: View, logins: Vec<Record>, none: &str) -> Result<access::Logins, Error> {
         if logins.is_empty() {
-            return Err(Error::Unknown(none.to_owned()));
+            return Err(Error::Refused(Refused::NotFound(none.to_owned())));
         }
         let ids: Vec<_> = logins.iter().map(|(id, _)| id.clone()).collect();
         let ended = self.describe(&view, logins)?;

@@ -5,6 +5,7 @@ mod harbor;
 use super::{document::Document, robots::Manager, *};
 use flotilla_base::config::from_yaml;
 use flotilla_metadata::local::LocalStore;
+use flotilla_proto::admin::Refused;
 use flotilla_proto::{
     admin::access::{CheckAccess, CreateRobot},
     metadata::FEATURE_LEVEL,
@@ -83,7 +84,7 @@ async fn a_document_keeps_its_comments_and_replaces_only_its_version() {
     assert_eq!((plan.version, plan.changes.len(), plan.warnings.len()), (1, 3, 2), "{plan:?}");
     let got = management.policy().await.unwrap().text;
     assert_eq!(got, format!("version: 1\n{FIRST}"));
-    assert!(matches!(management.apply(None, FIRST, 0, None).await, Err(Error::Conflict(_))));
+    assert!(matches!(management.apply(None, FIRST, 0, None).await, Err(Error::Refused(Refused::Outdated(_)))));
     assert!(!management.plan(FIRST).await.unwrap().is_new);
 
     let [mine, theirs] = ["bob", "eve"].map(|user| got.replace("ann", user));
@@ -94,7 +95,7 @@ async fn a_document_keeps_its_comments_and_replaces_only_its_version() {
     let [again, late] = [management.plan(&mine).await.unwrap(), management.plan(&theirs).await.unwrap()];
     assert!(!again.is_new && again.mistakes.is_empty() && !late.is_new, "{again:?}");
     assert_eq!(late.mistakes[0].problem, "the file was made from version 1, but version 2 is in force");
-    assert!(matches!(management.apply(None, &theirs, 2, None).await, Err(Error::Invalid(_))));
+    assert!(matches!(management.apply(None, &theirs, 2, None).await, Err(Error::Refused(Refused::Invalid(_)))));
 
     // What is printed can be applied, whatever the layout was.
     for (version, text) in (2..).zip([r#"{"version": 2, "rules": []}"#, "---\n  rules: []\n  groups: {'x y': ['ä\"']}"])
@@ -125,8 +126,8 @@ async fn a_check_names_the_rule_and_the_group() {
         (verdict.allowed, verdict.number, verdict.group.as_deref(), verdict.notes.len()),
         (true, Some(1), Some("team-pay"), 1)
     );
-    assert!(matches!(check("robot:none", &[]).await, Err(Error::Unknown(_))));
-    assert!(matches!(check("ci:job", &["team-pay"]).await, Err(Error::Invalid(_))));
+    assert!(matches!(check("robot:none", &[]).await, Err(Error::Refused(Refused::NotFound(_)))));
+    assert!(matches!(check("ci:job", &["team-pay"]).await, Err(Error::Refused(Refused::Invalid(_)))));
 }
 
 #[tokio::test]

@@ -56,7 +56,10 @@ pub(crate) async fn ensure_silent(
     let call = |place: Place| async move {
         let (id, store) = (place.cluster_id.clone(), blobs.describe());
         let answers = Line { store: blobs, place }.is_answered(caller, ANSWER_WAIT_LONG).await?;
-        ensure!(may_replace(answers, is_forced), Refused(format!("cluster {id} runs and uses {store}: {advice}")));
+        ensure!(
+            may_replace(answers, is_forced),
+            Refused::Invalid(format!("cluster {id} runs and uses {store}: {advice}"))
+        );
         Ok(())
     };
     try_join_all(places.into_iter().map(call)).await.map(drop)
@@ -81,7 +84,10 @@ impl Fencing {
     /// # Errors
     /// If the owner answers, or if this is not the store of this cluster.
     pub(crate) async fn take(&self, raft: &RaftStore) -> anyhow::Result<String> {
-        ensure!(!self.0.is_read_only, Refused("this node is read-only (storage.maintenance.readonly)".to_owned()));
+        ensure!(
+            !self.0.is_read_only,
+            Refused::Disabled("this node is read-only (storage.maintenance.readonly)".to_owned())
+        );
         match raft.store_record() {
             Some(store) => self.take_back(raft, &store).await,
             None => self.choose(raft).await,
@@ -92,12 +98,12 @@ impl Fencing {
     async fn choose(&self, raft: &RaftStore) -> anyhow::Result<String> {
         if self.seen().obstacle.is_none() {
             let state = raft.obstacle().unwrap_or_else(|| "it is starting".to_owned());
-            bail!(Refused(format!("this node does not wait for a decision about the blob store: {state}")));
+            bail!(Refused::Conflict(format!("this node does not wait for a decision about the blob store: {state}")));
         }
         let shows_conflict = self.remedies() == IF_STORES_CONFLICT;
         let blobs = self.blobs();
         let Some(owner) = Marker::read(blobs).await?.filter(|marker| !marker.role.is_copy()) else {
-            bail!(Refused(self.obstacle().unwrap_or_default()));
+            bail!(Refused::Conflict(self.obstacle().unwrap_or_default()));
         };
         let owner = Place::from(&owner);
         let successor = Lineage::read(blobs).await?.successor(blobs, &owner).await?;
@@ -128,9 +134,9 @@ impl Fencing {
         }
 
         match (position.standing, position.advice(blobs, store)) {
-            (Standing::WrongStore, Some(advice)) => bail!(Refused(advice)),
+            (Standing::WrongStore, Some(advice)) => bail!(Refused::Conflict(advice)),
             // The cluster may run on the store that has replaced this one.
-            (_, Some(advice)) if position.marker.as_ref().is_some_and(is_former) => bail!(Refused(advice)),
+            (_, Some(advice)) if position.marker.as_ref().is_some_and(is_former) => bail!(Refused::Conflict(advice)),
             (_, Some(_)) => {}
             (_, None) if position.marker.as_ref().is_some_and(Marker::has_conflict) => {
                 return self.give_up_second_history(store).await;
@@ -175,7 +181,7 @@ impl Fencing {
                 !other.names_owner_of(store) && history::covers_second_store(&ours, &pair.secondary).await?;
             let needs_new_cluster = "the second store has another history under the ID of this cluster. To give it up, stop all \
                                      nodes and run `flotilla recover --accept-loss --ignore-archive CONFIG`. Nothing was changed";
-            ensure!(can_continue, Refused(needs_new_cluster.to_owned()));
+            ensure!(can_continue, Refused::Conflict(needs_new_cluster.to_owned()));
 
             // A later generation means that an operator has restored that cluster from the second store.
             let newest = Archive::open(&pair.secondary, Place::from(&other)).await?.newest().await?;
@@ -185,7 +191,7 @@ impl Fencing {
                  has stopped, try again in two minutes. Nothing was changed",
                 other.cluster_id
             );
-            ensure!(!is_live_successor, Refused(may_still_run));
+            ensure!(!is_live_successor, Refused::Conflict(may_still_run));
 
             lineage::record_replaced(blobs, &place_of(store), &Place::from(&other)).await?;
         }
@@ -208,7 +214,7 @@ impl Fencing {
         let blobs = self.blobs();
         let name = blobs.describe();
         if let Some(obstacle) = self.replacement_in_use(raft).await {
-            bail!(Refused(format!(
+            bail!(Refused::Conflict(format!(
                 "{name} is not the first store of this cluster, and {obstacle}. Nothing was changed"
             )));
         }
@@ -266,13 +272,13 @@ impl Fencing {
     pub(crate) async fn give_up(&self, raft: &RaftStore, lifecycle: &Lifecycle, force: bool) -> anyhow::Result<String> {
         let store = raft
             .store_record()
-            .ok_or_else(|| Refused("this node has no metadata, or is still opening it".to_owned()))?;
+            .ok_or_else(|| Refused::Conflict("this node has no metadata, or is still opening it".to_owned()))?;
         let serves = raft.barrier(Instant::now() + SERVES).await.is_ok();
-        ensure!(!serves, Refused("this node serves with its metadata. Nothing was changed".to_owned()));
+        ensure!(!serves, Refused::Conflict("this node serves with its metadata. Nothing was changed".to_owned()));
         if look(self.blobs(), &store).await?.0 != Found::Foreign {
             let lacks_majority = "this node has only lost quorum: start the other nodes, or see flotilla recover. If their disks are \
                                   lost and this node cannot be stopped, add --force. Nothing was changed";
-            ensure!(force || raft.has_objection(), Refused(lacks_majority.to_owned()));
+            ensure!(force || raft.has_objection(), Refused::Conflict(lacks_majority.to_owned()));
             self.ensure_restorable(place_of(&store)).await?;
         }
         let folder = self.restart_empty(Aside::Chosen, lifecycle).await?;
@@ -287,7 +293,7 @@ impl Fencing {
         let place = Lineage::read(self.blobs()).await?.successor(self.blobs(), &place).await?.unwrap_or(place);
         let archive = Archive::open(&self.0.blobs, place).await?;
         let refused = |cause: String| {
-            Refused(format!(
+            Refused::Conflict(format!(
                 "the archive cannot be restored to its end ({cause}), so nothing was changed. To continue with the disks, stop all \
                  nodes and run `flotilla recover --accept-loss --ignore-archive CONFIG` on one; see docs/store-ownership.md"
             ))

@@ -219,7 +219,7 @@ impl Fencing {
         if new_store {
             let read_only =
                 "cluster.newstore is set, but a read-only node does not take the blob store of another cluster";
-            ensure!(!self.0.is_read_only, Refused(read_only.to_owned()));
+            ensure!(!self.0.is_read_only, Refused::Disabled(read_only.to_owned()));
             let advice =
                 "cluster.newstore would end it. Use another bucket or root directory, or stop all its nodes first";
             return ensure_silent(blobs, [place].into(), &Caller::new("a node with cluster.newstore"), false, advice)

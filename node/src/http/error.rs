@@ -6,7 +6,10 @@ use crate::{auth, proxy, registry};
 use bytes::Bytes;
 use flotilla_blobstore as blobstore;
 use flotilla_metadata as metadata;
-use flotilla_proto::oci::{DigestError, ErrorCode, ManifestError, ReferenceError};
+use flotilla_proto::{
+    admin::Refused,
+    oci::{DigestError, ErrorCode, ManifestError, ReferenceError},
+};
 use http::{HeaderValue, Response, StatusCode, header};
 use serde::Serialize;
 use std::{collections::BTreeMap, iter::successors};
@@ -76,9 +79,9 @@ pub(crate) enum Error {
         "only users of LDAP and OpenID Connect have logins; they see them with their password or with one of the logins"
     )]
     NoPerson,
-    /// A request about robots or logins is refused.
+    /// A request to `/api/v1`, or a form, is refused.
     #[error(transparent)]
-    Robots(auth::Error),
+    Operation(#[from] Refused),
     /// The caller must authenticate.
     #[error("authentication is required")]
     Unauthenticated,
@@ -149,7 +152,8 @@ impl From<auth::Error> for Error {
     fn from(error: auth::Error) -> Self {
         match error {
             auth::Error::Metadata(error) => error.into(),
-            error => Self::Robots(error),
+            auth::Error::Obstacle(obstacle) => obstacle.refusal().into(),
+            auth::Error::Refused(refusal) => refusal.into(),
         }
     }
 }
@@ -232,13 +236,7 @@ pub(crate) fn classify(error: &Error) -> (StatusCode, ErrorCode) {
         | Error::NoMember => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
         Error::Loop => (StatusCode::LOOP_DETECTED, ErrorCode::Unavailable),
         Error::NotThatPeer => (StatusCode::MISDIRECTED_REQUEST, ErrorCode::Unsupported),
-        Error::Robots(error) => match error {
-            auth::Error::Invalid(_) => (StatusCode::BAD_REQUEST, ErrorCode::Unsupported),
-            auth::Error::Beyond(_) => (StatusCode::FORBIDDEN, ErrorCode::Denied),
-            auth::Error::Unknown(_) => (StatusCode::NOT_FOUND, ErrorCode::NameUnknown),
-            auth::Error::Conflict(_) | auth::Error::Obstacle(_) => (StatusCode::CONFLICT, ErrorCode::Denied),
-            auth::Error::Metadata(_) => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
-        },
+        Error::Operation(refusal) => of_refusal(refusal),
         Error::Upstream(error, unknown) => match error {
             proxy::Error::Absent { .. } | proxy::Error::Denied(_) => (StatusCode::NOT_FOUND, *unknown),
             proxy::Error::Untrusted { .. } => (StatusCode::FORBIDDEN, ErrorCode::Untrusted),
@@ -329,7 +327,8 @@ fn answer(error: &registry::Error) -> (StatusCode, ErrorCode) {
             (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable)
         }
         Error::Conflict(_) => (StatusCode::CONFLICT, ErrorCode::Denied),
-        Error::Forbidden(_) => (StatusCode::FORBIDDEN, ErrorCode::Denied),
+        Error::Forbidden(_) | Error::Immutable(_) | Error::OverQuota(_) => (StatusCode::FORBIDDEN, ErrorCode::Denied),
+        Error::Refused(refusal) => of_refusal(refusal),
         Error::Invalid(_) => (StatusCode::BAD_REQUEST, ErrorCode::Unsupported),
         Error::Busy => (StatusCode::TOO_MANY_REQUESTS, ErrorCode::TooManyRequests),
         Error::Cached(_) | Error::ReadOnly | Error::DeletesDisabled => {
@@ -357,6 +356,11 @@ fn answer(error: &registry::Error) -> (StatusCode, ErrorCode) {
         Error::BlobStore(_) => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
         Error::Internal(_) => (StatusCode::INTERNAL_SERVER_ERROR, ErrorCode::Unknown),
     }
+}
+
+fn of_refusal(refusal: &Refused) -> (StatusCode, ErrorCode) {
+    let (status, code) = refusal.status_and_code();
+    (StatusCode::from_u16(status).unwrap_or(StatusCode::CONFLICT), code)
 }
 
 fn path(error: &PathError) -> (StatusCode, ErrorCode) {

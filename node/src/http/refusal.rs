@@ -72,8 +72,14 @@ impl RefusedRequest<'_> {
         };
 
         // The owners of a namespace can change its rights, rules and images. All else is up to the operator.
-        let concerns_namespace =
-            matches!(error, Error::Denied(_) | Error::Untrusted(_) | Error::Registry(registry::Error::Forbidden(_)));
+        let concerns_namespace = matches!(
+            error,
+            Error::Denied(_)
+                | Error::Untrusted(_)
+                | Error::Registry(
+                    registry::Error::Forbidden(_) | registry::Error::Immutable(_) | registry::Error::OverQuota(_)
+                )
+        );
         let policy = self.http_server.access().policy();
         let place = self.caller.zip(self.repository).filter(|_| concerns_namespace);
         let of_namespace = place.and_then(|(caller, repository)| policy.contact_of(caller, repository));

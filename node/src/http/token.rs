@@ -18,6 +18,7 @@ use crate::auth::{
     token::{Proof, Resource, granted, own},
 };
 use flotilla_metadata as metadata;
+use flotilla_proto::admin::Refused;
 use http::{Method, Response, header, request::Parts};
 use serde::Serialize;
 use tracing::warn;
@@ -137,7 +138,7 @@ async fn begin_login(http_server: &HttpServer, caller: Caller, who: &Who) -> Res
         }
         Caller::Person(person) => logins.begin_for_client(person).await?,
         Caller::Workload(workload) => match logins.begin_for_workload(workload).await {
-            Err(auth::Error::Conflict(reason)) => {
+            Err(auth::Error::Refused(Refused::Conflict(reason) | Refused::Outdated(reason))) => {
                 warn!("a workload gets no login, so its access ends with its identity token: {reason}");
                 return Ok((caller, None));
             }

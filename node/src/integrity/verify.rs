@@ -94,11 +94,11 @@ impl Verifier {
     pub(crate) fn start(&self, verify: Verify) -> Result<Verification, Refused> {
         let hash = verify.hash;
         if verify.rate == Some(0) {
-            return Err(Refused("the rate must be at least 1 byte per second".to_owned()));
+            return Err(Refused::Invalid("the rate must be at least 1 byte per second".to_owned()));
         }
         let mut seen = self.run.seen();
         if seen.running {
-            return Err(Refused("a verification is already running".to_owned()));
+            return Err(Refused::Conflict("a verification is already running".to_owned()));
         }
         let id = format!("{:016x}", rand::random::<u64>());
         *seen = Verification { run: id, running: true, hash, phase: "metadata".to_owned(), ..Verification::default() };

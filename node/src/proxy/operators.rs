@@ -37,30 +37,35 @@ impl Proxy {
         let (name, tag) = written.split_once(':').unwrap_or((written, "latest"));
         let place = name.parse().map(|name| self.0.names.find(&name, None));
         let (Ok(Place::Upstream(image)), Ok(tag)) = (place, tag.parse::<Tag>()) else {
-            anyhow::bail!(Refused(format!("{written:?} is not a tag of an upstream, like docker.io/library/alpine:3")));
+            anyhow::bail!(Refused::Invalid(format!(
+                "{written:?} is not a tag of an upstream, like docker.io/library/alpine:3"
+            )));
         };
         let digest = match self.look(&image, &Reference::Tag(tag.clone())).await {
-            Err(Error::Absent { .. }) => anyhow::bail!(Refused(format!("the upstream has no {name}:{tag}"))),
+            Err(Error::Absent { .. }) => anyhow::bail!(Refused::NoImage(format!("the upstream has no {name}:{tag}"))),
             head => head?.digest,
         };
         self.0.resolved.add(&image, &tag, digest);
         let Found { manifest, body, .. } = self.by_digest(&image.grant.to(), &image, digest).await?;
         let (registry, body) = (&self.0.parts.registry, body.unwrap_or_default());
         let is_stored = registry.cache_manifest(&image.grant, digest, &manifest.media_type, body, Some(&tag)).await?;
-        anyhow::ensure!(is_stored, Refused(format!("the cache cannot store the manifest {digest}")));
+        anyhow::ensure!(is_stored, Refused::Conflict(format!("the cache cannot store the manifest {digest}")));
         Ok(digest)
     }
 
     /// Removes the cached images of an upstream, a single one, or all.
     pub(crate) async fn purge(&self, name: Option<&str>, request: Option<RequestInfo>) -> anyhow::Result<Purged> {
         let (upstreams, names, metadata) = (&self.0.upstreams, &self.0.names, &self.0.parts.metadata);
-        let image = match name.filter(|name| upstreams.iter().all(|upstream| *upstream.name != **name)) {
-            Some(name) => {
-                let image = names.canonical(name);
-                Some(image.ok_or_else(|| Refused(format!("{name:?} is neither an upstream nor an image of one")))?)
-            }
-            None => None,
-        };
+        let image =
+            match name.filter(|name| upstreams.iter().all(|upstream| *upstream.name != **name)) {
+                Some(name) => {
+                    let image = names.canonical(name);
+                    Some(image.ok_or_else(|| {
+                        Refused::NotFound(format!("{name:?} is neither an upstream nor an image of one"))
+                    })?)
+                }
+                None => None,
+            };
         metadata.catch_up().await?;
         let (view, mut found) = (metadata.view()?, Vec::new());
         for (at, upstream) in upstreams.iter().enumerate() {

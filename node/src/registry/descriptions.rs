@@ -3,6 +3,7 @@
 use super::{Error, Registry};
 use crate::auth::{Grant, Pull, Push};
 use flotilla_proto::admin::repositories::{DESCRIPTION_BYTES_MAX, Description};
+use flotilla_proto::refuse;
 use flotilla_proto::wire::metadata as wire;
 
 impl Registry {
@@ -31,7 +32,7 @@ impl Registry {
             .await?
             .count
         {
-            0 => Err(Error::Conflict("somebody else has changed the description meanwhile".to_owned())),
+            0 => refuse!(Outdated, "somebody else has changed the description meanwhile"),
             _ => Ok(()),
         }
     }

@@ -1,6 +1,7 @@
 use bytes::Bytes;
 use flotilla_blobstore as blobstore;
 use flotilla_metadata as metadata;
+use flotilla_proto::admin::Refused;
 use flotilla_proto::oci::{Digest, ManifestError, Reference, RepositoryName};
 use futures_util::stream::BoxStream;
 use uuid::Uuid;
@@ -79,6 +80,15 @@ pub(crate) enum Error {
     /// A rule of the policy forbids the change, for this reason.
     #[error("{0}")]
     Forbidden(String),
+    /// A change that only `/api/v1` and operators can ask for is refused.
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    /// The change would move or delete an immutable tag.
+    #[error("{0}")]
+    Immutable(String),
+    /// The change would exceed a quota.
+    #[error("{0}")]
+    OverQuota(String),
     /// The result of a scan or a cursor is not valid, for this reason.
     #[error("{0}")]
     Invalid(&'static str),
@@ -111,4 +121,24 @@ pub(crate) enum Error {
     /// A state that this program should never reach.
     #[error("internal error: {0}")]
     Internal(String),
+}
+
+impl Error {
+    /// The error as `/api/v1` and operators get it; `None` for a failure, and for what only `/v2/` can cause.
+    pub(crate) fn refusal(&self) -> Option<Refused> {
+        let kind = match self {
+            Self::Invalid(_) => Refused::Invalid,
+            Self::Forbidden(_) => Refused::Denied,
+            Self::NameUnknown(_) => Refused::NoRepository,
+            Self::ManifestUnknown(_) => Refused::NoImage,
+            Self::Cached(_) | Self::ReadOnly | Self::DeletesDisabled => Refused::Disabled,
+            Self::Conflict(_) => Refused::Conflict,
+            Self::PreconditionFailed => Refused::Outdated,
+            Self::OverQuota(_) => Refused::OverQuota,
+            Self::Immutable(_) => Refused::Immutable,
+            Self::Refused(refusal) => return Some(refusal.clone()),
+            _ => return None,
+        };
+        Some(kind(self.to_string()))
+    }
 }

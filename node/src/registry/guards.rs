@@ -187,7 +187,7 @@ fn check_tag<K>(view: &View, rules: &Rules, grant: &Grant<K>, tag: &str) -> Resu
     let Some(rule) = rules.immutable(view, name.as_str(), tag) else { return Ok(()) };
     let rule = rules.immutable_origin(rule);
     let document = if rule.namespace.is_none() { " of the policy" } else { "" };
-    Err(Error::Forbidden(format!(
+    Err(Error::Immutable(format!(
         "the tag {name}:{tag} is immutable and cannot be moved or deleted (immutable {rule}{document}): push under another tag"
     )))
 }

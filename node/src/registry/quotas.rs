@@ -51,7 +51,7 @@ impl Registry {
                 size(quota.bytes),
                 size(bytes)
             );
-            return Err(Error::Forbidden(format!("{problem}: ask for a larger quota")));
+            return Err(Error::OverQuota(format!("{problem}: ask for a larger quota")));
         }
         Ok(())
     }
@@ -81,7 +81,7 @@ impl Registry {
             let limit = quota.saturating_mul(LOOSE_FACTOR).max(LOOSE_BYTES_MIN);
             let loose = view.usage(&namespace)?.loose_bytes;
             if loose.saturating_add(bytes) > limit {
-                return Err(Error::Forbidden(format!(
+                return Err(Error::OverQuota(format!(
                     "the quota of {namespace} ({}) is too small for this layer: uploads without a manifest may take {}, and take {} \
                      now; wait until garbage collection has removed those of failed pushes, or ask for a larger quota",
                     size(quota),
@@ -105,7 +105,7 @@ impl Registry {
         let untagged = self.untagged_bytes(namespace.clone()).await.filter(|bytes| *bytes > 0);
         let untagged = untagged
             .map(|bytes| format!("; untagged images take {}, and retention with `untagged` removes them", size(bytes)));
-        Error::Forbidden(format!(
+        Error::OverQuota(format!(
             "the quota of {namespace} {problem}; delete images, or ask for a larger quota{}",
             untagged.unwrap_or_default()
         ))

@@ -6,6 +6,7 @@ use crate::auth::{Delete, Grant, Pull, Push};
 use flotilla_metadata::{self as metadata, state::required_blobs};
 use flotilla_proto::metadata::changes::{DeleteTagOutcome, PutOutcome};
 use flotilla_proto::oci::{Digest, Reference, Tag};
+use flotilla_proto::refuse;
 use flotilla_proto::wire::metadata as wire;
 
 impl Registry {
@@ -108,9 +109,9 @@ impl Registry {
         let put = |guard| wire::PutManifest { guard, ..command.clone() };
         match self.write_guarded(grant, Effect::Push(&command.tags), put).await? {
             PutOutcome::ManifestPut(_) => Ok(()),
-            PutOutcome::PreconditionFailed(_) => Err(Error::Conflict(format!(
-                "{name}:{tag} has just been changed by somebody else, and was left as it is"
-            ))),
+            PutOutcome::PreconditionFailed(_) => {
+                refuse!(Outdated, "{name}:{tag} has just been changed by somebody else, and was left as it is")
+            }
             PutOutcome::ManifestRejected(_) | PutOutcome::Unsupported(_) => Err(gone()),
         }
     }

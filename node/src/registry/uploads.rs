@@ -336,7 +336,7 @@ impl Registry {
             if let Some((_, writer)) = object {
                 writer.abort().await; // the object is never created
             }
-            if matches!(refusal, Error::Forbidden(_)) {
+            if matches!(refusal, Error::OverQuota(_)) {
                 self.cancel_upload(grant, session.id).await?;
             }
             return Err(refusal);

@@ -7,6 +7,7 @@ use crate::{
     registry::{Error, Objection, Registry},
 };
 use flotilla_client::transfer::{self, Copier, Route, Tagging};
+use flotilla_proto::admin::Refused;
 use flotilla_proto::oci::{Digest, Tag};
 
 pub(crate) struct Promotion {
@@ -21,9 +22,9 @@ impl Promotion {
         let from = &self.from.repository().clone();
         let to = &self.to.repository().clone();
         let taken = || {
-            Error::Conflict(format!(
+            Error::Refused(Refused::AlreadyExists(format!(
                 "{to}:{tag} points to another image: choose another tag, or set the option `replace`"
-            ))
+            )))
         };
         // The tag is the last step of a copy. After its refusal, the image would stay in a repository that may be public.
         if registry.would_move(&self.to, tag, digest).await? && !replaces {

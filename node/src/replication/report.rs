@@ -112,7 +112,7 @@ pub(crate) async fn steer(
     let (meant, others): (Vec<_>, Vec<_>) = describe(&metadata.view()?)?.into_iter().partition(is_meant);
     if meant.is_empty() {
         let known: Vec<&str> = others.iter().map(|rule| rule.name.as_str()).collect();
-        bail!(Refused(match known.as_slice() {
+        bail!(Refused::NotFound(match known.as_slice() {
             [] =>
                 "no replication rule has run here: use the site that has the rule, or see replication.rules".to_owned(),
             known => format!("there is no such rule; there are: {}", known.join(", ")),
@@ -124,7 +124,7 @@ pub(crate) async fn steer(
                 wire::UpdateReplication { rule, paused: Some(order == Order::Pause), ..Default::default() }
             }
             Order::Run { .. } if paused => {
-                bail!(Refused(format!("{rule} is paused: run flotillactl replication resume {rule} first")))
+                bail!(Refused::Conflict(format!("{rule} is paused: run flotillactl replication resume {rule} first")))
             }
             Order::Run { overwrite, delete } => {
                 wire::UpdateReplication { rule, paused: None, run: true, overwrite, delete }

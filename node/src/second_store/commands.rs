@@ -27,7 +27,7 @@ use tracing::warn;
 const LOST_WAIT: Duration = Duration::from_secs(5);
 
 fn refused(reason: impl std::fmt::Display) -> Refused {
-    Refused(format!("{reason}. Nothing was changed"))
+    Refused::Conflict(format!("{reason}. Nothing was changed"))
 }
 
 fn change(generation: u64, message: String) -> StoreChange {

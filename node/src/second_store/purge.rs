@@ -77,7 +77,7 @@ impl SecondaryStore {
         let pair = self.pair()?;
         self.raft.catch_up().await?;
         let is_paused = "garbage collection is paused, so nothing can be purged: see `flotillactl gc status`";
-        ensure!(collects(&self.raft.view()?)?, Refused(is_paused.to_owned()));
+        ensure!(collects(&self.raft.view()?)?, Refused::Conflict(is_paused.to_owned()));
         ensure!(self.raft.is_agreed(), "no quorum has confirmed this node's state recently");
         ensure_ours(&*self.raft, &*pair.primary).await?;
 
@@ -85,12 +85,12 @@ impl SecondaryStore {
         let marker = Marker::read(&*pair.secondary).await?;
         let is_our_copy = marker.is_some_and(|marker| marker.role.is_copy() && marker == record.into());
         let is_foreign = "the second store is not a copy of this cluster yet: see `flotillactl store status`";
-        ensure!(is_our_copy, Refused(is_foreign.to_owned()));
+        ensure!(is_our_copy, Refused::Conflict(is_foreign.to_owned()));
         Ok(pair)
     }
 
     fn pair(&self) -> Result<Pair, Refused> {
-        self.stores.pair().ok_or_else(|| Refused("this node has no second store".to_owned()))
+        self.stores.pair().ok_or_else(|| Refused::Disabled("this node has no second store".to_owned()))
     }
 }
 

@@ -21,6 +21,7 @@ pub mod ownership;
 mod problems;
 mod proxy;
 pub mod purge;
+mod refused;
 pub mod replication;
 pub mod repositories;
 pub mod requests;
@@ -41,6 +42,7 @@ pub use fleet::Fleet;
 pub use garbage_collection::{Collect, Collected, Collection, Delays, Queue};
 pub use problems::{Problem, Remedy, Severity, Worker, Workers};
 pub use proxy::{CacheStatus, Purged, UpstreamStatus};
+pub use refused::Refused;
 pub use status::{Member, Membership, StateHash, Status};
 pub use upgrade::Upgrade;
 pub use verification::{Undeleted, Verification, Verify};
@@ -48,8 +50,3 @@ pub use why::{
     Condemned, Deleted, DeletedManifest, DeletedTag, Holder, Link, ManifestHolders, Object, StoredBlob, TagHolder,
     Trash, Why,
 };
-
-/// The request is not possible in the current state; nothing was changed.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Refused(pub String);

@@ -25,6 +25,15 @@ pub enum ErrorCode {
     Unknown,
     /// Our own. With `DENIED`, docker would speak of a repository that does not exist.
     Untrusted,
+    // Only `/api/v1` has these (`admin::Refused`).
+    Invalid,
+    NotFound,
+    AlreadyExists,
+    Conflict,
+    Outdated,
+    QuotaExceeded,
+    Immutable,
+    ConfirmationRequired,
 }
 
 impl ErrorCode {
@@ -51,6 +60,14 @@ impl ErrorCode {
             Self::Unavailable => "UNAVAILABLE",
             Self::Unknown => "UNKNOWN",
             Self::Untrusted => "UNTRUSTED",
+            Self::Invalid => "INVALID",
+            Self::NotFound => "NOT_FOUND",
+            Self::AlreadyExists => "ALREADY_EXISTS",
+            Self::Conflict => "CONFLICT",
+            Self::Outdated => "OUTDATED",
+            Self::QuotaExceeded => "QUOTA_EXCEEDED",
+            Self::Immutable => "IMMUTABLE",
+            Self::ConfirmationRequired => "CONFIRMATION_REQUIRED",
         }
     }
 }

@@ -60,7 +60,7 @@ pub(crate) struct Node {
     /// Private key of the client certificate [env: FLOTILLA_KEY]
     #[arg(long, global = true, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// Print the output as JSON
+    /// Print the output and errors as JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
 }

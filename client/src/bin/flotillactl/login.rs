@@ -91,7 +91,7 @@ async fn log_in(node: &Node, Arguments { registry, username, password_stdin, .. 
     let registry = endpoint.logged_in(&typed).await?;
     let user =
         admin::Node::Api(admin::Api::new(registry.clone())).ask(GetCaller {}).await.map_err(|error| match error {
-            admin::Error::Refused { status: 401, text } => anyhow::anyhow!(text),
+            admin::Error::Refused { status: 401, text, .. } => anyhow::anyhow!(text),
             error => error.into(),
         })?;
     // The password of a directory is not stored: the registry gives a login for it.

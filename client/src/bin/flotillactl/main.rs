@@ -202,6 +202,9 @@ async fn run() -> anyhow::Result<ExitCode> {
     let program = help::grouped(Arguments::command().version(version));
     let matches = common_commands::parse(program.clone());
     let Arguments { mut command, mut node } = Arguments::from_arg_matches(&matches)?;
+    if node.json {
+        output::use_json_for_errors();
+    }
     // A stored login that cannot be read must not prevent a new one.
     let logs_in = matches!(
         &command,

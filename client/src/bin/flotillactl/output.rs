@@ -3,15 +3,18 @@
 pub(crate) use flotilla_client::words::{count, short, size};
 
 use crate::connection;
-use flotilla_client::{text::visible, words};
+use flotilla_client::{admin, text::visible, words};
 use flotilla_proto::{
-    admin::{Actor, Change},
+    admin::{Actor, Change, Refused},
     browse::Stamp,
+    oci::ErrorCode,
     time,
 };
+use serde_json::json;
 use std::{
     io::Write,
     process::ExitCode,
+    sync::OnceLock,
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -19,6 +22,8 @@ use std::{
 const USAGE: u8 = 2;
 /// A wider cell of a table moves only the rest of its own row.
 const WIDTH_MAX: usize = 80;
+
+static WANTS_JSON: OnceLock<()> = OnceLock::new();
 
 /// Arguments that do not fit together.
 #[derive(Debug, thiserror::Error)]
@@ -66,8 +71,33 @@ pub(crate) fn failed(error: &anyhow::Error, code: ExitCode) -> ExitCode {
     if is_unread(error) {
         return ExitCode::SUCCESS;
     }
-    complain(&describe(error));
+    if WANTS_JSON.get().is_some() {
+        let json = json!({"errors": [{"code": code_of(error), "message": describe(error)}]});
+        let _ = writeln!(std::io::stderr(), "{}", visible(&json.to_string()));
+    } else {
+        complain(&describe(error));
+    }
     if error.is::<Usage>() { ExitCode::from(USAGE) } else { code }
+}
+
+/// The code of an error for `--json`: that of the registry, if it has answered.
+fn code_of(error: &anyhow::Error) -> &str {
+    match error.chain().find_map(|cause| cause.downcast_ref()) {
+        Some(admin::Error::Refused { code, .. }) => code,
+        Some(admin::Error::Unreachable { .. } | admin::Error::Port { .. } | admin::Error::Broken(_)) => {
+            ErrorCode::Unavailable.as_str()
+        }
+        _ if error.is::<Usage>() => ErrorCode::Invalid.as_str(),
+        _ => match error.downcast_ref::<Refused>() {
+            Some(refusal) => refusal.status_and_code().1.as_str(),
+            None => ErrorCode::Unknown.as_str(),
+        },
+    }
+}
+
+/// Makes [`failed`] print JSON.
+pub(crate) fn use_json_for_errors() {
+    WANTS_JSON.get_or_init(|| ());
 }
 
 /// An error with its causes.

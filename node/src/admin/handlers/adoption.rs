@@ -39,7 +39,7 @@ impl Handler for RunAdoption {
         status(context).await?;
         let wanted = context.change(UpdateAdoption { step: Some(Step::Repeat(self.deletes)) }).await?.count;
         if wanted == 0 {
-            refuse!("{COMMITTED}");
+            refuse!(Conflict, "{COMMITTED}");
         }
         Ok(Adoption { wanted, ..status(context).await? })
     }
@@ -60,13 +60,13 @@ impl Handler for ResolveAdoption {
         let repository = names::repository_name(&self.repository)?;
         let tag = self.tag.map(|tag| names::parse(&tag, "tag")).transpose()?;
         if status(context).await?.committed {
-            refuse!("{COMMITTED}");
+            refuse!(Conflict, "{COMMITTED}");
         }
         let choice = adopt::Choice { repository, tag, side: self.side };
         for bases in choice.bases(context.registry()).await?.chunks(WORK_MAX) {
             let step = Some(Step::Rebase(AdoptBases { bases: bases.to_vec() }));
             if context.change(UpdateAdoption { step }).await?.count == 0 {
-                refuse!("{COMMITTED}");
+                refuse!(Conflict, "{COMMITTED}");
             }
         }
         RunAdoption { deletes: false }.run(context).await
@@ -109,14 +109,14 @@ impl Handler for CommitAdoption {
                 RUNNING.to_owned()
             }
         };
-        refuse!("nothing was committed: {reason}")
+        refuse!(Conflict, "nothing was committed: {reason}")
     }
 }
 
 async fn status(context: &Context) -> Result<Adoption> {
     let never = "this cluster has adopted no data of registry:2: it must start with adopt.enabled: true, and with a \
                  root directory that contains docker/registry/v2";
-    adopt::status(&context.view().await?)?.ok_or_else(|| Error::Refused(never.to_owned()))
+    adopt::status(&context.view().await?)?.ok_or_else(|| Error::Refused(Refused::Conflict(never.to_owned())))
 }
 
 /// The report and the list come from one view, so the hash belongs to the findings beside it.

@@ -45,7 +45,7 @@ async fn events(metadata: &dyn MetadataStore, asked: GetEvents) -> Result<Events
 
 fn read(view: &View, GetEvents { since, repository, before, .. }: &GetEvents) -> Result<Events> {
     if before.is_some() {
-        refuse!("`before` needs `newest_first`");
+        refuse!(Invalid, "`before` needs `newest_first`");
     }
     let (after, gap) = start(view, since.as_deref(), repository.as_deref())?;
     let found = view.events(after, PAGE)?;
@@ -89,7 +89,7 @@ fn last_event_between(view: &View, after: u64, limit: u64) -> Result<u64> {
 fn start(view: &View, since: Option<&str>, repository: Option<&str>) -> Result<(u64, Option<Gap>)> {
     let is_useless = |pattern: &&str| pattern.replace('*', "a").parse::<RepositoryName>().is_err();
     if let Some(pattern) = repository.filter(is_useless) {
-        refuse!("{pattern:?} matches no repository: write a pattern like team/**");
+        refuse!(Invalid, "{pattern:?} matches no repository: write a pattern like team/**");
     }
     let state = view.event_state()?.unwrap_or_default();
     let after = match since {
@@ -98,12 +98,12 @@ fn start(view: &View, since: Option<&str>, repository: Option<&str>) -> Result<(
     };
     if after > state.last {
         let last = state.last;
-        refuse!("cursor {after} is of another cluster: the newest event here is {last}; use a time");
+        refuse!(Invalid, "cursor {after} is of another cluster: the newest event here is {last}; use a time");
     }
     let gap = view.event_gap(after)?.map(|gap| Gap { cursor: gap.until, events: gap.events });
     let is_recording = state.settings.is_some_and(|settings| settings.on);
     if !is_recording && gap.is_none() && view.events(after, 1)?.is_empty() {
-        refuse!("changes are not recorded as events: set `events.enabled: true`");
+        refuse!(Disabled, "changes are not recorded as events: set `events.enabled: true`");
     }
     Ok((gap.map_or(after, |gap| gap.cursor), gap))
 }
@@ -123,14 +123,14 @@ fn cursor(view: &View, since: &str) -> Result<u64> {
         return Ok(cursor);
     }
     let Some(time) = time::moment(since, clock::wall_ms()) else {
-        refuse!("{since:?} is neither a cursor nor a time: write {}", time::MOMENTS);
+        refuse!(Invalid, "{since:?} is neither a cursor nor a time: write {}", time::MOMENTS);
     };
     let (cursor, state) = (view.cursor_at(time)?, view.event_state()?.unwrap_or_default());
     let limits = state.settings.unwrap_or_default();
     // The times of deleted events are not stored, but only a limit deletes them.
     let is_limited = time.saturating_add(limits.keep_ms) < view.cluster()?.wall || state.bytes > limits.bytes_max / 2;
     if cursor > 0 && cursor == state.dropped && is_limited {
-        refuse!("some events since {since} may have been deleted: --since {cursor} shows all that are left");
+        refuse!(Conflict, "some events since {since} may have been deleted: --since {cursor} shows all that are left");
     }
     Ok(cursor)
 }
@@ -245,6 +245,6 @@ mod tests {
         let page = events(&metadata, others).await.unwrap();
         assert_eq!((page.events.len(), page.cursor, page.more), (0, 3, false));
         let useless = GetEvents { repository: Some("Team".to_owned()), ..Default::default() };
-        assert!(events(&metadata, useless).await.unwrap_err().is_refusal());
+        assert!(events(&metadata, useless).await.unwrap_err().refusal().is_some());
     }
 }

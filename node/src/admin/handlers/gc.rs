@@ -41,10 +41,10 @@ impl Handler for SetCollection {
 
     async fn run(self, context: &Context) -> Result<Collection> {
         let Self { mode, reason } = self;
-        let Some(wanted) = parse_mode(&mode) else { refuse!("the mode must be `on`, `paused` or `verify`") };
+        let Some(wanted) = parse_mode(&mode) else { refuse!(Invalid, "the mode must be `on`, `paused` or `verify`") };
         match context.change(wire::SetGcMode { mode: wanted.into(), reason: reason.clone() }).await? {
             ModeOutcome::Done(_) => info!("an operator set garbage collection to {mode}: {reason}"),
-            ModeOutcome::Unsupported(_) => refuse!("the reason is longer than 1024 bytes"),
+            ModeOutcome::Unsupported(_) => refuse!(Invalid, "the reason is longer than 1024 bytes"),
         }
         GetCollection {}.run(context).await
     }
@@ -63,6 +63,7 @@ impl Handler for Collect {
         if gc.mode() != GcMode::On {
             let why = if gc.reason.is_empty() { "no reason given" } else { gc.reason.as_str() };
             refuse!(
+                Conflict,
                 "garbage collection is {} ({why}): nothing was deleted; run `flotillactl gc resume` to resume it",
                 match gc.mode() {
                     GcMode::Verify => "in mode verify",

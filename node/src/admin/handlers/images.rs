@@ -124,7 +124,7 @@ fn shown_to<T: Answer>(context: &Context, mut answer: T) -> T {
 }
 
 fn selection(Wanted { text, order, cursor }: Wanted, folds: bool) -> Result<Selection> {
-    let cursor =
-        hex::decode(cursor).map_err(|_| Error::Refused("the cursor must be `next` of the page before".to_owned()))?;
+    let cursor = hex::decode(cursor)
+        .map_err(|_| Error::Refused(Refused::Invalid("the cursor must be `next` of the page before".to_owned())))?;
     Ok(Selection { text, order, cursor, limit: ITEMS_MAX, folds, is_page: false })
 }

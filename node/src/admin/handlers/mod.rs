@@ -34,9 +34,10 @@ mod prelude {
     pub(super) use crate::admin::{
         audit::{AuditEvent, text, valid},
         context::Context,
-        error::{Error, Result, refuse},
+        error::{Error, Result},
         handler::{Effect, Handler},
         permissions::{Requirement, permissions},
     };
+    pub(super) use flotilla_proto::{admin::Refused, refuse};
     pub(super) use tokio::task::spawn_blocking;
 }

@@ -93,7 +93,7 @@ impl Handler for GetActivity {
 
     async fn run(self, context: &Context) -> Result<Activity> {
         if !self.event.is_empty() && !EVENTS.contains(&self.event.as_str()) {
-            refuse!("`event` must be one of {}", EVENTS.join(", "));
+            refuse!(Invalid, "`event` must be one of {}", EVENTS.join(", "));
         }
         let text = self.text.trim().to_lowercase();
         let has_filter = !text.is_empty() || !self.event.is_empty();

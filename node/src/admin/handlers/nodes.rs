@@ -45,7 +45,7 @@ impl Handler for ReplaceNode {
         // Otherwise, nodes in the wrong order would remove the new one.
         if !old.voter {
             let id = old.id;
-            refuse!("node {id} is not a voter: to remove it, run flotillactl node remove {id}");
+            refuse!(Conflict, "node {id} is not a voter: to remove it, run flotillactl node remove {id}");
         }
         change(raft, NodeChange::Replace { node: old.id, by: by.map(|by| by.id) }).await
     }
@@ -83,10 +83,10 @@ impl Handler for SetVoters {
         let Self { count } = self;
         let raft = &context.services()?.raft;
         if ![1, 3, 5, 7].contains(&count) {
-            refuse!("the number of voters must be 1, 3, 5 or 7");
+            refuse!(Invalid, "the number of voters must be 1, 3, 5 or 7");
         }
         if raft.has_declared_voters() {
-            refuse!("cluster.voters in the configuration sets the number of voters: change it there");
+            refuse!(Conflict, "cluster.voters in the configuration sets the number of voters: change it there");
         }
         members(raft).await?;
         let metadata: &dyn MetadataStore = &**raft;
@@ -116,10 +116,10 @@ fn find<'a>(nodes: &'a [Node], text: &str) -> Result<&'a Node, Refused> {
     }
     match found[..] {
         [node] => Ok(node),
-        [] => Err(Refused(format!("no member is named {text:?}; see flotillactl node list"))),
+        [] => Err(Refused::NotFound(format!("no member is named {text:?}; see flotillactl node list"))),
         _ => {
             let ids: Vec<String> = found.iter().map(|node| node.id.to_string()).collect();
-            Err(Refused(format!("{text:?} matches nodes {}: use the ID", ids.join(" and "))))
+            Err(Refused::Invalid(format!("{text:?} matches nodes {}: use the ID", ids.join(" and "))))
         }
     }
 }
@@ -132,7 +132,7 @@ fn has_host(address: &str, text: &str) -> bool {
 
 async fn change(raft: &RaftStore, change: NodeChange) -> Result<Membership> {
     raft.change_nodes(change, Instant::now() + LEADER_WAIT).await.map_err(|error| match error {
-        ChangeError::Refused(reason) => Error::Refused(reason),
+        ChangeError::Refused(reason) => Error::Refused(Refused::Conflict(reason)),
         ChangeError::Unavailable(reason) => Error::Failed(anyhow!(reason)),
     })?;
     info!("an operator changed the members: {change:?}");

@@ -6,7 +6,7 @@ use super::trash::REPORTED_MAX;
 use crate::{
     admin::names::{self, repository_name},
     auth::{
-        self, Obstacle, OwnershipChange,
+        Obstacle, OwnershipChange,
         plan::{Change, OwnershipEffects},
     },
     registry::{self, Registry},
@@ -87,7 +87,7 @@ impl Handler<OwnershipEffects> for DeleteNamespace {
         let content = spawn_blocking(move || survey(&registry, &folder)).await??;
         let only_warns = self.force || self.dry_run;
         if !only_warns && let Some(running) = content.running.first() {
-            return Err(auth::Error::from(Obstacle::ImagesRunning { running: running.clone() }).into());
+            return Err(Obstacle::ImagesRunning { running: running.clone() }.into());
         }
         report.changes.extend(content.changes);
         report.warnings.extend(content.running.into_iter().map(Warning::Other));
@@ -126,7 +126,11 @@ fn parse_quota(text: &str) -> Result<u64> {
         return Ok(0);
     }
     let bytes = config::size(text).filter(|bytes| *bytes > 0);
-    bytes.ok_or_else(|| Error::Refused("a quota is a size above 0 with its unit, like 500GiB, or `default`".to_owned()))
+    bytes.ok_or_else(|| {
+        Error::Refused(Refused::Invalid(
+            "a quota is a size above 0 with its unit, like 500GiB, or `default`".to_owned(),
+        ))
+    })
 }
 
 /// The content of a namespace, as lines of a plan.
@@ -175,7 +179,7 @@ fn survey(registry: &Registry, folder: &str) -> Result<Content> {
 fn ensure_deletable(registry: &Registry, view: &View, repository: &wire::Repository) -> Result<()> {
     let name = &repository.name;
     if repository.cached {
-        refuse!("{name} is cached, and would have no trash: run `flotillactl proxy purge` first");
+        refuse!(Conflict, "{name} is cached, and would have no trash: run `flotillactl proxy purge` first");
     }
 
     // The document's own rules end with the namespace.
@@ -183,7 +187,11 @@ fn ensure_deletable(registry: &Registry, view: &View, repository: &wire::Reposit
     let id = view.repository(&repository_name(name)?)?.context("a listed repository has no record")?.id;
     let immutable = view.list_tags(Order::Name, id, &[], 1, &|tag| rules.immutable(view, name, tag).is_some())?;
     if let Some(tag) = immutable.first() {
-        refuse!("the policy makes {name}:{} immutable, so nothing was deleted: change its `immutable` first", tag.name);
+        refuse!(
+            Immutable,
+            "the policy makes {name}:{} immutable, so nothing was deleted: change its `immutable` first",
+            tag.name
+        );
     }
     Ok(())
 }
@@ -205,7 +213,7 @@ async fn trash_repositories(context: &Context, folder: &str) -> Result<()> {
 
     // Rights from the policy go on during a deletion.
     if let Some(new) = context.view().await?.repository_records(folder, None, 1)?.first() {
-        refuse!("somebody still pushes to {}", new.name);
+        refuse!(Conflict, "somebody still pushes to {}", new.name);
     }
     Ok(())
 }

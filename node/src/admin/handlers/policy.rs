@@ -125,8 +125,8 @@ impl Handler for GetOwnAccess {
         match &context.sender {
             Sender::User(user) if user.caller.claims().is_none() => Ok(user.policy.own_access(&user.caller)),
             // A token is given to other programs, and must tell no more than its scopes.
-            Sender::User(_) => refuse!("this needs a password or a login, not a token"),
-            Sender::Operator(_) => refuse!("operators may do everything; for your account, add --registry"),
+            Sender::User(_) => refuse!(Denied, "this needs a password or a login, not a token"),
+            Sender::Operator(_) => refuse!(Conflict, "operators may do everything; for your account, add --registry"),
         }
     }
 }

@@ -69,5 +69,7 @@ pub(super) async fn change_within_quotas<C: Change>(
 }
 
 fn no_room(namespace: &str) -> Error {
-    Error::Refused(format!("the quota of {namespace} would be exceeded: delete images, or ask an operator"))
+    Error::Refused(Refused::OverQuota(format!(
+        "the quota of {namespace} would be exceeded: delete images, or ask an operator"
+    )))
 }

@@ -63,10 +63,10 @@ impl Handler for UndoRun {
         let Self { run } = self;
         let view = context.view().await?;
         let Some(record) = view.run(run)? else {
-            refuse!("there is no run {run}; `flotillactl retention status` lists them");
+            refuse!(NotFound, "there is no run {run}; `flotillactl retention status` lists them");
         };
         if view.run_kept_until(run)?.is_none() && !record.undone {
-            refuse!("the trash has nothing of run {run} any more");
+            refuse!(NotFound, "the trash has nothing of run {run} any more");
         }
         let folder = format!("{}/", record.namespace);
         drop(view);
@@ -77,7 +77,7 @@ impl Handler for UndoRun {
             let is_first_step = after.is_empty();
             after = match change_within_quotas(context, needs, wire::UndoRun { run, after }, Restore::UndoRun).await {
                 Ok(undone) => undone.next,
-                Err(error) if is_first_step && error.is_refusal() => return Err(error),
+                Err(error) if is_first_step && error.refusal().is_some() => return Err(error),
                 Err(error) => return Err(error.incomplete("the run is not undone completely; repeat the command")),
             };
             if after.is_empty() {

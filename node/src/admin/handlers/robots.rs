@@ -56,6 +56,7 @@ impl Handler for ImportRobot {
         // Its secret looks like any password, so the name alone decides whose it is.
         if context.access().is_in_file(&self.name).await {
             refuse!(
+                AlreadyExists,
                 "there is a local user or a line of the password file with the name {}: remove it first",
                 self.name
             );
@@ -140,6 +141,7 @@ async fn ensure_rules_are_chosen(context: &Context) -> Result<()> {
     let has_policy = context.management()?.policy().await?.version > 0;
     if !has_policy && !context.access().checks_credentials() {
         refuse!(
+            Conflict,
             "this registry has no users and does not require authentication; define an access policy first: flotillactl \
              policy get > policy.yml, edit it, flotillactl policy apply policy.yml"
         );

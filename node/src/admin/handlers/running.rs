@@ -41,7 +41,7 @@ impl Handler for ForgetSource {
         let Self { name } = self;
         let was_known = RunningImages::of(context.registry()).forget_source(&name).await?;
         if !was_known {
-            refuse!("there is no source {name:?}; `flotillactl running list` shows all");
+            refuse!(NotFound, "there is no source {name:?}; `flotillactl running list` shows all");
         }
         info!("{} removed the report of {name}", context.who());
         Ok(())

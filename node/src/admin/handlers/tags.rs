@@ -44,7 +44,7 @@ impl Handler for TagImage {
         let target: ImageName = names::parse(&to, "image")?;
         let tag = match target.selector {
             Selector::Tag(tag) if ImageName::without_host(&to).contains(':') => tag,
-            _ => refuse!("write the target with its tag, like prod/api:v1"),
+            _ => refuse!(Invalid, "write the target with its tag, like prod/api:v1"),
         };
         context.registry().check_local(&target.repository)?;
         let digest = context.resolve(&source).await?;
@@ -52,7 +52,7 @@ impl Handler for TagImage {
         if !allow_blocked {
             let plan = PlanTag { from: format!("{}@{digest}", source.repository), to: to.clone() };
             if let Some(warning) = plan.run(context).await?.warning_for(&to) {
-                refuse!("{warning}; nothing was changed. To set the tag anyway, add `allow_blocked`");
+                refuse!(Unconfirmed, "{warning}; nothing was changed. To set the tag anyway, add `allow_blocked`");
             }
         }
 

@@ -35,7 +35,8 @@ impl Handler for GetTrash {
         let view = context.view().await?;
         names::repository(&view, &name)?;
         let trash = spawn_blocking(move || view.trash(&name)).await??;
-        trash.ok_or_else(|| Error::Refused(format!("there is no repository {}", self.repository)))
+        trash
+            .ok_or_else(|| Error::Refused(Refused::NoRepository(format!("there is no repository {}", self.repository))))
     }
 }
 
@@ -109,8 +110,11 @@ impl Handler for UndeleteRepository {
     async fn run(self, context: &Context) -> Result<()> {
         let Self { name, new_name, .. } = self;
         let new_name = repository_name(new_name.as_ref().unwrap_or(&name))?;
-        let unknown =
-            || Error::Refused(format!("the trash has no repository {name}; `flotillactl repository trash` shows all"));
+        let unknown = || {
+            Error::Refused(Refused::NoRepository(format!(
+                "the trash has no repository {name}; `flotillactl repository trash` shows all"
+            )))
+        };
         let deleted = ListDeletedRepositories { name: Some(name.clone()) }
             .run(context)
             .await?
@@ -121,22 +125,23 @@ impl Handler for UndeleteRepository {
         if context.restricted_user().is_some() {
             // Another name has other rules.
             if new_name.as_str() != name {
-                refuse!("only an operator can restore a repository under another name");
+                refuse!(Denied, "only an operator can restore a repository under another name");
             }
             let grant = context.grant::<Delete>(new_name.clone())?;
             context.registry().check_write(&grant)?;
             if !grant.has_all_tags() {
-                refuse!("this requires permission to delete all tags of {name}");
+                refuse!(Denied, "this requires permission to delete all tags of {name}");
             }
             needs = quota_needs(context, &name, &[(name.clone(), deleted.size)])?;
         }
         if context.registry().check_local(&new_name).is_err() {
-            refuse!("{new_name} belongs to an upstream: choose a name of proxy.local with --as");
+            refuse!(Conflict, "{new_name} belongs to an upstream: choose a name of proxy.local with --as");
         }
         let undelete = wire::UndeleteRepository { repository: name.clone(), new_name: new_name.to_string() };
         match change_within_quotas(context, needs, undelete, Restore::UndeleteRepository).await? {
             UndeleteRepositoryOutcome::RepositoryUnknown(_) => return Err(unknown()),
             UndeleteRepositoryOutcome::Done(wire::Done { count: 0 }) => refuse!(
+                AlreadyExists,
                 "the name {new_name} is in use: choose another one with --as, and copy the images back with `flotillactl copy`"
             ),
             UndeleteRepositoryOutcome::Done(_) => {

@@ -32,7 +32,7 @@ impl Handler for UpgradeCluster {
             return Ok(upgrade);
         }
         if possible == level {
-            return Err(Error::Refused(obstacles.join("; ")));
+            return Err(Error::Refused(Refused::Conflict(obstacles.join("; "))));
         }
         let metadata: &dyn MetadataStore = &**raft;
         metadata.change(wire::RaiseFeatureLevel { level: possible }).await?;

@@ -97,7 +97,7 @@ fn usage(view: &View, registry: &Registry, path: &str) -> Result<Usage> {
         }
     }
     if total.repositories == 0 && total.quota.is_none() && parts.is_empty() && !path.is_empty() {
-        refuse!("there is no repository in {path}; `flotillactl usage` shows all namespaces");
+        refuse!(NotFound, "there is no repository in {path}; `flotillactl usage` shows all namespaces");
     }
     if path.is_empty() {
         for (path, part) in &mut parts {

@@ -68,7 +68,7 @@ impl Handler for AddWebhook {
             .is_some_and(|user| !context.access().newest_policy().owns(&user.caller, &added.namespace))
         {
             added.run(context).await?;
-            refuse!("you no longer own this namespace");
+            refuse!(Denied, "you no longer own this namespace");
         }
         Ok(())
     }
@@ -84,7 +84,7 @@ impl Handler for ConfirmWebhook {
             wire::WebhookTarget { added_by: context.who(), ..target_of(&context.view().await?, &namespace, &name)? };
         let command = wire::SetWebhook { namespace, name, expected_id: target.id.clone(), target: Some(target) };
         if context.change(command).await?.count == 0 {
-            refuse!("somebody else has just changed this webhook");
+            refuse!(Outdated, "somebody else has just changed this webhook");
         }
         Ok(())
     }
@@ -99,7 +99,7 @@ impl Handler for DeleteWebhook {
         let expected_id = target_of(&context.view().await?, &namespace, &name)?.id;
         let done = context.change(wire::SetWebhook { namespace, name, expected_id, target: None }).await?;
         if done.count == 0 {
-            refuse!("somebody else has just changed this webhook");
+            refuse!(Outdated, "somebody else has just changed this webhook");
         }
         Ok(())
     }
@@ -113,7 +113,7 @@ impl Handler for TestWebhook {
         let Self { namespace, name } = self;
         let target = target_of(&context.view().await?, &namespace, &name)?;
         if let Some(reason) = suspension::explain(&context.metadata().view()?, &namespace)? {
-            refuse!("{reason}");
+            refuse!(Conflict, "{reason}");
         }
         let receiver = webhooks::Receiver { namespace: &namespace, name: &name, target: &target };
         let sent = context
@@ -137,10 +137,10 @@ impl Handler for TestWebhook {
 async fn add(context: &Context, mut asked: AddWebhook) -> Result<()> {
     let format = harbor_format(&mut asked)?;
     if asked.name.parse::<Tag>().is_err() {
-        refuse!("the name of a webhook has up to 128 letters, digits and `._-`, like team-chat");
+        refuse!(Invalid, "the name of a webhook has up to 128 letters, digits and `._-`, like team-chat");
     }
     let view = context.view().await?;
-    let target = webhooks::target(&asked, context.who(), &webhooks::allowed_hosts(&view)?).map_err(Error::Refused)?;
+    let target = webhooks::target(&asked, context.who(), &webhooks::allowed_hosts(&view)?).map_err(Refused::Invalid)?;
     let target = Some(wire::WebhookTarget { harbor_format: format.map(i32::from), ..target });
     let AddWebhook { namespace, name, .. } = asked;
     let present = view.webhook(names::namespace(&namespace)?, &name)?.and_then(|webhook| webhook.target);
@@ -150,20 +150,20 @@ async fn add(context: &Context, mut asked: AddWebhook) -> Result<()> {
     if context.change(command).await?.count > 0 {
         return Ok(());
     }
-    Err(Error::Refused(match context.metadata().view()?.webhook(&namespace, &name)? {
-        Some(_) => format!("there is a webhook {name} already: delete it first, or choose another name"),
-        None => format!("a namespace has at most {WEBHOOKS_MAX} webhooks, and the registry {ALL_WEBHOOKS_MAX}"),
-    }))
+    if context.metadata().view()?.webhook(&namespace, &name)?.is_some() {
+        refuse!(AlreadyExists, "there is a webhook {name} already: delete it first, or choose another name");
+    }
+    refuse!(Conflict, "a namespace has at most {WEBHOOKS_MAX} webhooks, and the registry {ALL_WEBHOOKS_MAX}");
 }
 
 /// The stored form of a webhook's format. Limits its events to those that the format has.
 fn harbor_format(webhook: &mut AddWebhook) -> Result<Option<wire::HarborFormat>> {
     let Some(format) = webhook.format else { return Ok(None) };
     if webhook.chat {
-        refuse!("a webhook sends either chat messages or one of Harbor's formats");
+        refuse!(Invalid, "a webhook sends either chat messages or one of Harbor's formats");
     }
     if !webhook.events.iter().all(|event| HarborFormat::EVENTS.contains(&event.as_str())) {
-        refuse!("Harbor's formats support only the events push and delete");
+        refuse!(Invalid, "Harbor's formats support only the events push and delete");
     }
     if webhook.events.is_empty() {
         webhook.events = HarborFormat::EVENTS.map(str::to_owned).into();
@@ -177,7 +177,7 @@ fn harbor_format(webhook: &mut AddWebhook) -> Result<Option<wire::HarborFormat>>
 
 fn target_of(view: &View, namespace: &str, name: &str) -> Result<wire::WebhookTarget> {
     let target = view.webhook(names::namespace(namespace)?, name)?.and_then(|webhook| webhook.target);
-    target.ok_or_else(|| Error::Refused(format!("{namespace} has no such webhook")))
+    target.ok_or_else(|| Error::Refused(Refused::NotFound(format!("{namespace} has no such webhook"))))
 }
 
 fn delivery(stored: wire::Delivery) -> Delivery {

@@ -37,7 +37,7 @@ impl Handler for Explain {
                 return Ok(view.why(name.as_ref(), &digest)?);
             }
             if name.is_some() {
-                refuse!("{what:?} is not a valid digest");
+                refuse!(Invalid, "{what:?} is not a valid digest");
             }
             if what.parse::<Key>().is_ok() {
                 let object = Some(view.why_object(&what)?);
@@ -45,12 +45,14 @@ impl Handler for Explain {
             }
             if let Ok(prefix) = what.parse::<DigestPrefix>() {
                 let found = prefix.whole().map_or_else(|| names::anywhere(view, &prefix), |digest| Ok(Some(digest)))?;
-                let digest = found
-                    .ok_or_else(|| Error::Refused(format!("no image or layer has a digest that begins with {what}")))?;
+                let digest = found.ok_or_else(|| {
+                    Error::Refused(Refused::NotFound(format!("no image or layer has a digest that begins with {what}")))
+                })?;
                 return Ok(view.why(None, &digest)?);
             }
             let Ok(image) = what.parse::<ImageName>() else {
                 refuse!(
+                    Invalid,
                     "{what:?} is neither a digest nor an object key (without the root directory), nor an image like team/app:v1"
                 );
             };

@@ -11,6 +11,7 @@ use crate::auth::{
 };
 use flotilla_client::words::shell_word;
 use flotilla_metadata::{self as metadata, View, clock, query::Account};
+use flotilla_proto::{admin::Refused, refuse};
 use flotilla_proto::{
     admin::accounts::{self, Accounts, BlockAccount, Details, LISTED_MAX, ReceivedSecret},
     browse::Time,
@@ -95,7 +96,7 @@ impl AccessManagement<'_> {
     pub(crate) async fn block(&self, asked: BlockAccount) -> Result<Details, Error> {
         self.records.view().await?;
         if asked.reason.len() > TEXT_BYTES_MAX {
-            return Err(Error::Invalid(format!("the reason has more than {TEXT_BYTES_MAX} bytes")));
+            refuse!(Invalid, "the reason has more than {TEXT_BYTES_MAX} bytes");
         }
         let name = self.normal_name(&asked.account);
         let key = match self.find(&name).await {
@@ -152,7 +153,7 @@ impl AccessManagement<'_> {
         // That block is all that keeps an old line of a password file from working.
         if super::users::is_removed(&record) {
             let next = format!("to use the name again, run `flotillactl account release {}`", shell_word(&key));
-            return Err(Error::Conflict(format!("the local user {key} was removed: {next}")));
+            refuse!(Conflict, "the local user {key} was removed: {next}");
         }
         self.records.change(wire::BlockAccount { account: key.clone(), block: None }).await?;
         self.robots.follow_leavers(self.access).await?;
@@ -170,13 +171,11 @@ impl AccessManagement<'_> {
             None => {
                 let account = self.find(&name).await?;
                 if self.records.metadata.view()?.local_user(&name)?.is_some() {
-                    return Err(Error::Conflict(format!(
-                        "{name} is a local user: run `flotillactl user remove` first"
-                    )));
+                    refuse!(Conflict, "{name} is a local user: run `flotillactl user remove` first");
                 }
                 if self.access.is_in_file(&name).await {
                     let next = "remove the line first; if it belongs to the successor already, use `account unblock`";
-                    return Err(Error::Conflict(format!("the password file still has {name}: {next}")));
+                    refuse!(Conflict, "the password file still has {name}: {next}");
                 }
                 let names = if account.id() == Some(&name) { account.record.names } else { vec![name] };
                 for name in &names {
@@ -199,10 +198,10 @@ impl AccessManagement<'_> {
         if granted.is_empty() {
             return Ok(());
         }
-        Err(Error::Conflict(format!(
+        Err(Error::Refused(Refused::Conflict(format!(
             "the next user named {name} would inherit the following, so remove it first: {}",
             granted.join("; ")
-        )))
+        ))))
     }
 
     /// True if a source of this node could give the name to a person.
@@ -239,7 +238,7 @@ impl AccessManagement<'_> {
             Some(_) => return Err(Obstacle::UnknownAccount { hint: String::new() }.into()),
             None => return Err(Obstacle::UnknownAccount { hint: self.prefix_advice() }.into()),
         };
-        Err(Error::Unknown(reason))
+        Err(Error::Refused(Refused::NotFound(reason)))
     }
 }
 

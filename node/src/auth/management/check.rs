@@ -7,6 +7,7 @@ use crate::auth::{
     robots::{self, Robot},
     rules::Reason,
 };
+use flotilla_proto::{admin::Refused, refuse};
 use flotilla_proto::{
     admin::access::{CheckAccess, Verdict},
     oci::RepositoryName,
@@ -38,7 +39,9 @@ impl AccessManagement<'_> {
     ) -> Result<Verdict, Error> {
         let right = Right::named(&asked.action);
         let right = right.ok_or_else(|| {
-            Error::Invalid("the action must be pull, push, delete, manage, own, scan or report".to_owned())
+            Error::Refused(Refused::Invalid(
+                "the action must be pull, push, delete, manage, own, scan or report".to_owned(),
+            ))
         })?;
         let is_visible = |name: &str, robot: &wire::Robot| audience.sees_robot(name, robot, repository.as_str());
         let (caller, note) = self.caller(asked, &is_visible).await?;
@@ -80,7 +83,7 @@ impl AccessManagement<'_> {
         let groups: Vec<String> = groups.iter().map(|group| self.normal_name(group.trim_start_matches('@'))).collect();
         if let Some(group) = groups.iter().find(|group| source.is_none() || group.split(':').next() != source) {
             let form = "only a source brings groups; they begin with its name, like those of its users (ci:…)";
-            return Err(Error::Invalid(format!("{user} cannot have the group {group}: {form}")));
+            refuse!(Invalid, "{user} cannot have the group {group}: {form}");
         }
         if source.is_some_and(|source| self.access.sso().has(source)) {
             return self.person(user, groups).await;
@@ -103,7 +106,7 @@ impl AccessManagement<'_> {
             return Ok((Caller::User(user.into()), refusal.map(|reason| Note::Refusal(reason.to_string()))));
         }
         match self.robot(user.strip_prefix(robots::PREFIX).unwrap_or(&user), is_visible).await {
-            Err(Error::Unknown(_)) if !user.starts_with(robots::PREFIX) => {
+            Err(Error::Refused(Refused::NotFound(_))) if !user.starts_with(robots::PREFIX) => {
                 let text = format!("{} has no user {user}{}", self.user_sources(), self.prefix_advice());
                 let has_users = self.access.known_users().is_some() || !self.access.sso().is_empty();
                 Ok((Caller::User(user.into()), Some(if has_users { Note::Refusal(text) } else { Note::Doubt(text) })))

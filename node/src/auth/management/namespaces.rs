@@ -19,6 +19,7 @@ use crate::{
 };
 use flotilla_base::config::whole_yaml;
 use flotilla_metadata::{self as metadata, View, clock};
+use flotilla_proto::{admin::Refused, refuse};
 use flotilla_proto::{
     admin::{
         access::{Plan, ValidationError},
@@ -95,7 +96,7 @@ impl AccessManagement<'_> {
         if let Author::Owner { caller, .. } = author
             && !self.access.newest_policy().owns(caller, name)
         {
-            return Err(Error::Beyond(format!("you no longer own {name}")));
+            refuse!(Denied, "you no longer own {name}");
         }
         drop(view);
 
@@ -144,15 +145,15 @@ impl AccessManagement<'_> {
         let ApplyNamespace { namespace: name, text, replaces, removes } = asked;
         let Planned { plan, record, policy_version } = self.plan_namespace(&name, &text, author).await?;
         let late = || {
-            Error::Conflict(format!(
+            Error::Refused(Refused::Outdated(format!(
                 "somebody else has changed the settings of {name} meanwhile: look at them, and try again"
-            ))
+            )))
         };
         if plan.version != replaces {
             return Err(late());
         }
         if let Some(ValidationError { place, problem, fix }) = plan.mistakes.first() {
-            return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
+            refuse!(Invalid, "{place}: {problem}; {fix}");
         }
         let Some(record) = record.filter(|_| plan.is_new) else {
             self.records.await_backup().await?;
@@ -181,7 +182,9 @@ impl AccessManagement<'_> {
 }
 
 pub(super) fn required_policy(view: &View) -> Result<wire::Policy, Error> {
-    view.policy()?.ok_or_else(|| Error::Conflict("a namespace needs a policy: see flotillactl policy apply".to_owned()))
+    view.policy()?.ok_or_else(|| {
+        Error::Refused(Refused::Conflict("a namespace needs a policy: see flotillactl policy apply".to_owned()))
+    })
 }
 
 /// False before the first document of a namespace, and after its deletion.
@@ -192,7 +195,7 @@ pub(super) fn exists(document: &wire::Policy) -> bool {
 /// Fails if the successor of this document would be one too many.
 pub(super) fn ensure_room_for_document(view: &View, in_force: &wire::Policy) -> Result<(), Error> {
     if !exists(in_force) && view.cluster()?.namespaces.is_some_and(|all| all.documents >= DOCUMENTS_MAX) {
-        return Err(Error::Conflict(format!("{DOCUMENTS_MAX} namespaces have a document already")));
+        refuse!(Conflict, "{DOCUMENTS_MAX} namespaces have a document already");
     }
     Ok(())
 }

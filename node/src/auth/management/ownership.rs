@@ -23,6 +23,7 @@ use crate::{
 };
 use flotilla_client::words::size;
 use flotilla_metadata::{View, clock};
+use flotilla_proto::{admin::Refused, refuse};
 use flotilla_proto::{
     admin::{namespaces::namespace_of, ownership::OWNERS_MAX},
     wire::metadata as wire,
@@ -164,9 +165,7 @@ impl AccessManagement<'_> {
 
         // The document goes before the robots that end, so that the former team cannot create further robots.
         if self.records.change_by(actor, plan.command).await? == 0 {
-            return Err(Error::Conflict(
-                "somebody else has just changed the namespace or the policy: try again".to_owned(),
-            ));
+            refuse!(Outdated, "somebody else has just changed the namespace or the policy: try again");
         }
         self.delete_robots(&namespace, &plan.change, &admin).await?;
         Ok(plan.report)
@@ -179,7 +178,7 @@ impl AccessManagement<'_> {
             let mut are_all_gone = true;
             for (name, robot) in ending {
                 match self.robots.set(&name, robot.secret, None, admin).await {
-                    Err(Error::Conflict(_)) => are_all_gone = false,
+                    Err(Error::Refused(Refused::Outdated(_))) => are_all_gone = false,
                     deleted => deleted?,
                 }
             }
@@ -187,9 +186,9 @@ impl AccessManagement<'_> {
                 return Ok(());
             }
         }
-        Err(Error::Conflict(format!(
+        Err(Error::Refused(Refused::Conflict(format!(
             "the owners of {namespace} have changed, but some of its robots remain: see flotillactl robot list"
-        )))
+        ))))
     }
 
     /// Checks the names like the `users` of a rule. Returns warnings about those that mean nobody.
@@ -198,9 +197,7 @@ impl AccessManagement<'_> {
             return Ok(Vec::new());
         }
         if owners.len() > OWNERS_MAX || owners.iter().any(|owner| owner.contains(['{', '*'])) {
-            return Err(Error::Invalid(format!(
-                "name at most {OWNERS_MAX} owners, each in full, like ldap:ann or @ldap:lead-pay"
-            )));
+            refuse!(Invalid, "name at most {OWNERS_MAX} owners, each in full, like ldap:ann or @ldap:lead-pay");
         }
 
         let text = json!({"rules": [{"repositories": format!("{namespace}/**"), "users": owners, "rights": "own"}]});
@@ -208,7 +205,10 @@ impl AccessManagement<'_> {
             Ok(document) => self.warnings(&document).await,
             Err(mistakes) => {
                 let problems: Vec<String> = mistakes.into_iter().map(|mistake| mistake.problem).collect();
-                Err(Error::Invalid(format!("an owner is a user or a `@group`: {}", problems.join("; "))))
+                Err(Error::Refused(Refused::Invalid(format!(
+                    "an owner is a user or a `@group`: {}",
+                    problems.join("; ")
+                ))))
             }
         }
     }

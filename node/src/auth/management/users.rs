@@ -13,6 +13,7 @@ use crate::auth::{
 };
 use flotilla_client::words::shell_word;
 use flotilla_metadata::{self as metadata, View, backup, clock};
+use flotilla_proto::{admin::Refused, refuse};
 use flotilla_proto::{
     admin::{
         access::Password,
@@ -77,9 +78,7 @@ impl TakenNames {
 
     fn ensure_room(&self, new_users: usize) -> Result<(), Error> {
         if self.local.len() + new_users > USERS_MAX {
-            return Err(Error::Conflict(format!(
-                "a cluster has at most {USERS_MAX} local users: use LDAP or OpenID Connect"
-            )));
+            refuse!(Conflict, "a cluster has at most {USERS_MAX} local users: use LDAP or OpenID Connect");
         }
         Ok(())
     }
@@ -89,7 +88,7 @@ impl AccessManagement<'_> {
     /// Fails unless local users are enabled. Waits for all earlier changes.
     async fn local_users(&self) -> Result<&LocalUsers, Error> {
         let disabled = "local users are not enabled: set auth.local.enabled on all nodes (docs/users.md)";
-        let users = self.access.local_users().ok_or_else(|| Error::Conflict(disabled.to_owned()))?;
+        let users = self.access.local_users().ok_or_else(|| Error::Refused(Refused::Disabled(disabled.to_owned())))?;
         self.records.view().await?;
         Ok(users)
     }
@@ -115,7 +114,7 @@ impl AccessManagement<'_> {
         let taken = self.taken_names().await?;
         taken.ensure_room(1)?;
         if taken.local.contains(&name) {
-            return Err(Error::Conflict(format!("the local user {name} exists already")));
+            refuse!(AlreadyExists, "the local user {name} exists already");
         }
         self.ensure_name_is_free(users, &taken, &name, None, force).await?;
 
@@ -176,12 +175,13 @@ impl AccessManagement<'_> {
         let Entries { hashes, ignored_lines } =
             Entries::parse(&request.htpasswd.0, |hash| is_bcrypt(hash) || is_from_harbor(hash));
         if hashes.is_empty() {
-            return Err(Error::Invalid(format!(
+            refuse!(
+                Invalid,
                 "the file has no line of the form user:bcrypt-hash (htpasswd -B), with a cost of at most {COST_MAX}"
-            )));
+            );
         }
         if hashes.len() + ignored_lines.len() > USERS_MAX {
-            return Err(Error::Invalid(format!("the file has more than {USERS_MAX} entries")));
+            refuse!(Invalid, "the file has more than {USERS_MAX} entries");
         }
         let mut taken = self.taken_names().await?;
 
@@ -219,9 +219,7 @@ impl AccessManagement<'_> {
         taken.ensure_room(changes.iter().filter(|change| change.expected_hash.is_empty()).count())?;
         for chunk in changes.chunks(WORK_MAX).filter(|_| !request.dry_run) {
             if users.apply_all(chunk.to_vec()).await? < chunk.len() as u64 {
-                return Err(Error::Conflict(
-                    "somebody else has just added or changed one of these users: import the file again".to_owned(),
-                ));
+                refuse!(Outdated, "somebody else has just added or changed one of these users: import the file again");
             }
         }
         result.imported = changes.into_iter().map(|change| change.name).collect();
@@ -230,7 +228,9 @@ impl AccessManagement<'_> {
 
     fn existing_user(&self, name: &str) -> Result<wire::LocalUser, Error> {
         let record = self.records.metadata.view()?.local_user(name)?;
-        record.ok_or_else(|| Error::Unknown(format!("there is no local user {name}: see `flotillactl user list`")))
+        record.ok_or_else(|| {
+            Error::Refused(Refused::NotFound(format!("there is no local user {name}: see `flotillactl user list`")))
+        })
     }
 
     /// `imported_hash` is set for a line of an imported file.
@@ -244,23 +244,22 @@ impl AccessManagement<'_> {
     ) -> Result<(), Error> {
         check_new_name(name)?;
         if let Some(other) = taken.lookalike(name) {
-            return Err(Error::Conflict(format!(
-                "the name {other} is taken, and differs from {name} only in letter case"
-            )));
+            refuse!(AlreadyExists, "the name {other} is taken, and differs from {name} only in letter case");
         }
         if taken.blocked.contains(name) {
-            return Err(Error::Conflict(format!(
+            refuse!(
+                Conflict,
                 "{name} belongs to a removed or blocked account. Remove what is granted to this name, then free \
                  it with `flotillactl account release {}`",
                 shell_word(name)
-            )));
+            );
         }
         if self.robots.imported_name(name).is_some() {
-            return Err(Error::Conflict(format!("{name} is the login of an imported robot")));
+            refuse!(AlreadyExists, "{name} is the login of an imported robot");
         }
 
         if !force && let Some(holder) = self.other_holder(users, taken, name, imported_hash).await {
-            return Err(Error::Conflict(format!("{holder}. Choose another name, or add --force to take this one")));
+            refuse!(AlreadyExists, "{holder}. Choose another name, or add --force to take this one");
         }
         Ok(())
     }
@@ -309,10 +308,10 @@ fn check_new_name(name: &str) -> Result<(), Error> {
         return Ok(());
     }
     let shown: String = name.chars().take(NAME_BYTES_MAX).flat_map(char::escape_default).collect();
-    Err(Error::Invalid(format!(
+    Err(Error::Refused(Refused::Invalid(format!(
         "\"{shown}\" is not valid: a name begins with a letter or a digit, may also contain . _ - @ + and $, and has at most \
          {NAME_BYTES_MAX} ASCII characters"
-    )))
+    ))))
 }
 
 fn describe(view: &View, name: &str, record: &wire::LocalUser) -> Result<User, metadata::Error> {

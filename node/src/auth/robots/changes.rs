@@ -12,6 +12,7 @@ use crate::auth::{
 use bytes::Bytes;
 use flotilla_client::words::duration;
 use flotilla_metadata::{View, backup, clock};
+use flotilla_proto::{admin::Refused, refuse};
 use flotilla_proto::{
     admin::{
         access::{self, CreateRobot, Credentials, EditRobot, LIFE, OVERLAP, RotateRobot},
@@ -43,9 +44,9 @@ impl Seen {
         match self.0.keys().filter(|full| short_name(full) == name).collect::<Vec<_>>()[..] {
             [] => Err(unknown(name)),
             [full] => Ok(full.clone()),
-            [one, other, ..] => Err(Error::Conflict(format!(
+            [one, other, ..] => Err(Error::Refused(Refused::Invalid(format!(
                 "several robots are named {name}: add the namespace, like {one} or {other}"
-            ))),
+            )))),
         }
     }
 
@@ -54,9 +55,7 @@ impl Seen {
     fn resolve_for_change(&self, manager: &Manager, name: &str) -> Result<String, Error> {
         let name = self.resolve(name)?;
         if is_of_operator(&self.0[&name]) && !manager.is_operator_or_admin() {
-            return Err(Error::Beyond(format!(
-                "an operator has created the robot {name}, so only an operator or an admin can change it"
-            )));
+            refuse!(Denied, "an operator has created the robot {name}, so only an operator or an admin can change it");
         }
         Ok(name)
     }
@@ -101,7 +100,7 @@ impl Robots {
         let CreateRobot { name, allow, life } = asked;
         if !is_full_name(&name) {
             let form = "lower-case letters and digits, with `-`, `_` or `.` between them";
-            return Err(Error::Invalid(format!("the name of a robot has up to {NAME_BYTES_MAX} {form}, like ci-pay")));
+            refuse!(Invalid, "the name of a robot has up to {NAME_BYTES_MAX} {form}, like ci-pay");
         }
         let allowed = Allowed::parse_list(&allow, ALLOWED_MAX)?;
 
@@ -109,9 +108,7 @@ impl Robots {
         let (full_name, team) = place(manager, &name, &allowed)?;
         let seen = Seen::read(&view, manager)?;
         if view.robot(&full_name)?.is_some() || seen.0.contains_key(&name) {
-            return Err(Error::Conflict(format!(
-                "there is a robot named {name} already: rotate it, or choose another name"
-            )));
+            refuse!(AlreadyExists, "there is a robot named {name} already: rotate it, or choose another name");
         }
         ensure_room(&view, &full_name)?;
         let receiver = manager.receiver();
@@ -178,7 +175,7 @@ impl Robots {
         robot: &Robot,
         asked: RotateRobot,
     ) -> Result<Credentials, Error> {
-        let beyond = |text: &str| Err(Error::Beyond(text.to_owned()));
+        let beyond = |text: &str| Err(Error::Refused(Refused::Denied(text.to_owned())));
         let name = &robot.name[PREFIX.len()..];
         if ![name, short_name(name)].contains(&asked.name.as_str()) || asked.life.is_some() {
             return beyond("a robot can rotate only its own secret, and cannot choose the life");
@@ -225,9 +222,10 @@ impl Robots {
     fn choose_life(&self, wanted: Option<&str>, usual: u64) -> Result<u64, Error> {
         let life = wanted.map_or(Ok(usual), life_ms)?;
         match self.life_limit_ms().filter(|limit| life == 0 || life > *limit) {
-            Some(limit) if wanted.is_some() => {
-                Err(Error::Beyond(format!("the policy limits the life of a secret to {}", duration(limit))))
-            }
+            Some(limit) if wanted.is_some() => Err(Error::Refused(Refused::Denied(format!(
+                "the policy limits the life of a secret to {}",
+                duration(limit)
+            )))),
             limit => Ok(limit.unwrap_or(life)),
         }
     }
@@ -241,8 +239,9 @@ impl Robots {
     ) -> Result<wire::Robot, Error> {
         let overlap = asked.overlap.as_deref().unwrap_or(OVERLAP);
         let overlap = time::span(overlap).filter(|ms| *ms <= LIFE_MS_MAX);
-        let overlap =
-            overlap.ok_or_else(|| Error::Invalid("the overlap must be a time like 0, 1h or 7d".to_owned()))?;
+        let overlap = overlap.ok_or_else(|| {
+            Error::Refused(Refused::Invalid("the overlap must be a time like 0, 1h or 7d".to_owned()))
+        })?;
         let end = |mut secret: wire::RobotSecret| {
             match overlap {
                 // Nodes whose time lags must refuse it, too.
@@ -311,7 +310,9 @@ impl Robots {
     ) -> Result<(), Error> {
         let kind = if by.is_empty() { wire::ActorKind::Operator } else { wire::ActorKind::User };
         match self.records.change_by(Some(wire::Actor { kind: kind.into(), name: by.to_owned() }), change).await? {
-            0 => Err(Error::Conflict(format!("somebody else has just changed the robot {name}: try again"))),
+            0 => Err(Error::Refused(Refused::Outdated(format!(
+                "somebody else has just changed the robot {name}: try again"
+            )))),
             _ => Ok(()),
         }
     }
@@ -330,9 +331,10 @@ fn place(manager: &Manager, name: &str, allowed: &[Allowed]) -> Result<(String, 
         user.may_take(&full_name)?;
     }
     if name.contains('/') && name != full_name {
-        return Err(Error::Invalid(format!(
+        refuse!(
+            Invalid,
             "a robot gets its namespace from the team that creates it, so this one would be {full_name}: leave out the namespace"
-        )));
+        );
     }
     Ok((full_name, team))
 }
@@ -343,12 +345,12 @@ fn namespace(name: &str) -> Option<&str> {
 
 pub(super) fn ensure_room(view: &View, name: &str) -> Result<(), Error> {
     if view.cluster()?.access.is_some_and(|access| access.robots >= ROBOTS_MAX) {
-        return Err(Error::Conflict(format!("there are {ROBOTS_MAX} robots already: delete some")));
+        refuse!(Conflict, "there are {ROBOTS_MAX} robots already: delete some");
     }
     if let Some(own) = namespace_of(name)
         && view.robots()?.iter().filter(|(other, _)| namespace_of(other) == Some(own)).count() >= NAMESPACE_ROBOTS_MAX
     {
-        return Err(Error::Conflict(format!("{own} has {NAMESPACE_ROBOTS_MAX} robots already: delete some")));
+        refuse!(Conflict, "{own} has {NAMESPACE_ROBOTS_MAX} robots already: delete some");
     }
     Ok(())
 }
@@ -356,7 +358,11 @@ pub(super) fn ensure_room(view: &View, name: &str) -> Result<(), Error> {
 /// 0 for `never`.
 pub(super) fn life_ms(text: &str) -> Result<u64, Error> {
     let life = time::span(text).filter(|ms| (1..=LIFE_MS_MAX).contains(ms)).or((text == "never").then_some(0));
-    life.ok_or_else(|| Error::Invalid("the life must be a time like 12h or 90d, at most 3650d, or `never`".to_owned()))
+    life.ok_or_else(|| {
+        Error::Refused(Refused::Invalid(
+            "the life must be a time like 12h or 90d, at most 3650d, or `never`".to_owned(),
+        ))
+    })
 }
 
 fn describe(name: &str, shows_namespace: bool, record: wire::Robot, mono: u64) -> access::Robot {

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::auth::{Access, Caller, NotVerified, records::Error};
 use flotilla_metadata::clock;
+use flotilla_proto::refuse;
 use flotilla_proto::{
     admin::{
         access::{ImportRobot, LIFE},
@@ -36,26 +37,26 @@ impl Robots {
     pub(crate) async fn import(&self, manager: &Manager, asked: ImportRobot) -> Result<bool, Error> {
         let ImportRobot { name, allow, expires, hash, salt, namespace, dry_run } = asked;
         if !is_name(&name) && !ImportRobot::is_foreign_name(&name) {
-            return Err(Error::Invalid("expected the name of a robot of Harbor, like robot$pay+ci".to_owned()));
+            refuse!(Invalid, "expected the name of a robot of Harbor, like robot$pay+ci");
         }
         let allowed = Allowed::parse_list(&allow, IMPORTED_ALLOWED_MAX)?;
         if let Some(namespace) = &namespace
             && let Some(entry) = allowed.iter().find(|entry| namespace_of(&entry.pattern) != Some(namespace))
         {
-            return Err(Error::Invalid(format!("{entry} is outside the robot's namespace {namespace}")));
+            refuse!(Invalid, "{entry} is outside the robot's namespace {namespace}");
         }
         let has_salt = (1..=SALT_BYTES_MAX).contains(&salt.0.len());
         let Some(hash) = hex::decode(&hash.0).ok().filter(|hash| hash.len() == HASH_BYTES && has_salt) else {
-            return Err(Error::Invalid("expected a hash of 32 hexadecimal digits, and its salt".to_owned()));
+            refuse!(Invalid, "expected a hash of 32 hexadecimal digits, and its salt");
         };
 
         let view = self.view_for_change(manager).await?;
         if let Some(other) = view.robot_with_secret(&hash)?.filter(|other| *other != name) {
-            return Err(Error::Conflict(format!("the robot {other} has the same hash: delete it first")));
+            refuse!(AlreadyExists, "the robot {other} has the same hash: delete it first");
         }
         // The robot would take over the user's login name.
         if view.local_user(&name)?.is_some() {
-            return Err(Error::Conflict(format!("{name} is the name of a local user")));
+            refuse!(AlreadyExists, "{name} is the name of a local user");
         }
         let present = view.robot(&name)?;
         match &present {

@@ -7,6 +7,7 @@
 use super::{DAY_MS, Robots, has_ended, problems::leaver, revoke};
 use crate::auth::{Access, records::Error};
 use flotilla_metadata::View;
+use flotilla_proto::admin::Refused;
 use flotilla_proto::{metadata::REVOCATION_LEVEL, wire::metadata as wire};
 
 const GRACE_MS: u64 = 7 * DAY_MS;
@@ -51,7 +52,7 @@ impl Robots {
             match self.set(&name, expected, Some(robot), "").await {
                 Ok(()) => count += 1,
                 // Somebody has just changed the robot. The next pass sees that.
-                Err(Error::Conflict(_)) => {}
+                Err(Error::Refused(Refused::Outdated(_))) => {}
                 Err(error) => return Err(error),
             }
         }

@@ -12,6 +12,7 @@ use crate::auth::{
     rules::{Identity, Reason, Rules},
 };
 use flotilla_metadata::clock;
+use flotilla_proto::{admin::Refused, refuse};
 use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -51,19 +52,17 @@ pub(in crate::auth) fn first_missing<'a>(
 }
 
 fn lacking(right: Right, entry: &Allowed) -> Error {
-    Error::Beyond(format!(
+    Error::Refused(Refused::Denied(format!(
         "you are missing the permission `{}` for {}, so you cannot give {entry}",
         right.as_str(),
         entry.pattern
-    ))
+    )))
 }
 
 /// With the secret of such a robot, an owner who has left the team could make themselves a member again.
 fn refuse_ownership(allowed: &[Allowed]) -> Result<(), Error> {
     if allowed.iter().any(|entry| entry.rights.contains(&Right::Own)) {
-        return Err(Error::Beyond(
-            "only an operator or an admin gets the secret of a robot with the permission `own`".to_owned(),
-        ));
+        refuse!(Denied, "only an operator or an admin gets the secret of a robot with the permission `own`");
     }
     Ok(())
 }
@@ -73,18 +72,14 @@ fn same_team_for(rules: &Rules, team: &wire::Team, allowed: &[Allowed]) -> Resul
     let identity = Identity::of_team(team);
     for entry in allowed {
         if let Some(right) = entry.rights.iter().find(|right| !has(rules, identity, **right, &entry.pattern)) {
-            return Err(Error::Beyond(format!(
-                "the robot's team is missing the permission `{}` for {}",
-                right.as_str(),
-                entry.pattern
-            )));
+            refuse!(Denied, "the robot's team is missing the permission `{}` for {}", right.as_str(), entry.pattern);
         }
     }
 
     let managed = allowed.iter().filter(|entry| has(rules, identity, Right::Manage, &entry.pattern));
     let repositories: Vec<String> = managed.map(|entry| entry.pattern.clone()).collect();
     if repositories.is_empty() {
-        return Err(Error::Beyond("the robot's team manages none of these repositories".to_owned()));
+        refuse!(Denied, "the robot's team manages none of these repositories");
     }
     Ok(wire::Team { repositories, ..team.clone() })
 }
@@ -149,14 +144,17 @@ impl Manager {
             (Some(user), Some(_)) => {
                 let team = user.team_for(allowed)?;
                 if user.namespace(&team) != name.rsplit_once('/').map(|(namespace, _)| namespace) {
-                    return Err(Error::Beyond(format!(
+                    refuse!(
+                        Denied,
                         "{name} would move to another namespace: begin its list with a repository of its own, or create a new robot"
-                    )));
+                    );
                 }
                 Ok(Some(team))
             }
             (None, Some(team)) => {
-                let no_policy = || Error::Conflict("without a policy, only its team can edit this robot".to_owned());
+                let no_policy = || {
+                    Error::Refused(Refused::Conflict("without a policy, only its team can edit this robot".to_owned()))
+                };
                 same_team_for(rules.ok_or_else(no_policy)?, team, allowed).map(Some)
             }
         }
@@ -181,9 +179,10 @@ impl User {
     /// Fails if the policy treats the robot of this name specially.
     pub(super) fn may_take(&self, name: &str) -> Result<(), Error> {
         if self.policy.rules().reserves(&format!("{PREFIX}{name}")) {
-            return Err(Error::Beyond(format!(
+            refuse!(
+                Denied,
                 "the policy names {PREFIX}{name}, so you cannot get a secret for it: choose another name, or ask an operator"
-            )));
+            );
         }
         Ok(())
     }
@@ -209,8 +208,12 @@ impl User {
             if team.repositories.is_empty() {
                 self.own(&mut team, entry)?;
             } else if !self.add_pulls(&mut team, entry) {
-                let beyond =
-                    |_| Error::Beyond(format!("your team may not pull {}, so its robot cannot", entry.pattern));
+                let beyond = |_| {
+                    Error::Refused(Refused::Denied(format!(
+                        "your team may not pull {}, so its robot cannot",
+                        entry.pattern
+                    )))
+                };
                 self.own(&mut team, entry).map_err(beyond)?;
             }
         }

@@ -16,6 +16,7 @@ use crate::auth::{
 };
 use flotilla_client::words::shell_word;
 use flotilla_metadata::{self as metadata, View, query::Account, state::accounts::has_present_password};
+use flotilla_proto::admin::Refused;
 use flotilla_proto::wire::metadata::{self as wire, Standing};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -251,7 +252,7 @@ impl Records {
             person.asked = Asked::of_sign_in(&self.view().await?)?;
         }
         if let Stored::Refused(reason) = self.store_person(&person).await? {
-            return Err(Error::Beyond(reason.to_string()));
+            return Err(Error::Refused(Refused::Denied(reason.to_string())));
         }
         self.keep_refresh_token(&person).await
     }

@@ -7,13 +7,13 @@ use crate::{
         plan::{DocumentPlan, OwnershipEffects},
     },
     http::{body::Body, error::Error},
-    registry,
     ui::{
         Markup,
         admin::{AdminPage, Draft, EventSearch, KEPT_FIELDS, Section},
         namespace::table,
     },
 };
+use flotilla_proto::admin::Refused;
 use flotilla_proto::admin::{
     Event,
     access::{ApplyPolicy, GetPolicy, PlanPolicy},
@@ -237,7 +237,7 @@ impl Page<'_> {
                 }
                 Ok(plan) => {
                     draft.mistakes = plan.mistakes;
-                    Some(auth::Error::Invalid("the policy is invalid".to_owned()).into())
+                    Some(auth::Error::Refused(Refused::Invalid("the policy is invalid".to_owned())).into())
                 }
                 Err(refusal) => Some(refusal),
             },
@@ -278,7 +278,7 @@ impl Page<'_> {
             }
         }
         let status = match self.ask(GetProxy {}).await {
-            Err(Error::Registry(registry::Error::Conflict(no_upstreams))) => Err(no_upstreams),
+            Err(Error::Operation(Refused::Disabled(no_upstreams))) => Err(no_upstreams),
             status => Ok(status?),
         };
         self.show_section(Section::Cache, error, move |page| page.cache(&status)).await
@@ -328,7 +328,7 @@ impl Page<'_> {
             ..EventSearch::default()
         };
         let error = match self.find_events(&mut search).await {
-            Err(bad_input @ Error::Registry(registry::Error::Conflict(_))) => Some(bad_input),
+            Err(bad_input @ Error::Operation(_)) => Some(bad_input),
             found => found.map(|()| None)?,
         };
         self.show_section(Section::Events, error, move |page| page.events(&search)).await

@@ -1,4 +1,4 @@
-//! `/api/v1/`: credentials, challenges and errors are those of `/v2/`, and reads are linearizable.
+//! `/api/v1/`: credentials, challenges and the format of errors are those of `/v2/`, and reads are linearizable.
 
 use super::{
     Call,
@@ -19,6 +19,7 @@ use crate::{
     },
 };
 use flotilla_metadata::backup;
+use flotilla_proto::admin::Refused;
 use http::{Method, Response};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -31,6 +32,15 @@ struct References {
 
 /// Answers a request for the path after `/api/v1/`.
 pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Response<Body>, Error> {
+    // `/v2/` has fewer codes.
+    route(call, path).await.map_err(|error| match error {
+        Error::Parameter(problem) => Refused::Invalid(problem.to_owned()).into(),
+        Error::Registry(error) => error.refusal().map_or(Error::Registry(error), Error::Operation),
+        error => error,
+    })
+}
+
+async fn route(call: &Call<'_>, path: &str) -> Result<Response<Body>, Error> {
     if path == "openapi.json" && is_read(&call.head.method) {
         return Ok(json(&*operations::OPENAPI));
     }

@@ -2,12 +2,12 @@
 
 use super::{
     Web, field,
-    operations::route_error,
+    operations::http_error,
     target::{Change, Form, Read},
 };
 use crate::{
     admin::{Invocation, User, storage::untagged_removal},
-    auth::{Caller, Delete, Denied, Grant, Kind, Pull, Right, Role},
+    auth::{Caller, Delete, Denied, Grant, Kind, Obstacle, Pull, Right, Role},
     browse::{Download, Found, Selection},
     gc,
     http::{
@@ -176,7 +176,8 @@ impl<'a> Call<'a> {
             }
             Read::Cluster if !self.observes(caller) => return Err(Error::NoObserver),
             Read::Cluster => {
-                let status = self.web.admin.status(false).await.map_err(route_error)?;
+                let status =
+                    self.web.admin.status(false).await.map_err(|error| http_error(error, Obstacle::to_string))?;
                 let view = self.http_server.registry().metadata().view()?;
                 let read = move || -> Result<Cluster, flotilla_metadata::Error> {
                     Ok(Cluster::new(status, gc::status(&view)?, replication::describe(&view)?)
@@ -256,7 +257,7 @@ impl<'a> Call<'a> {
                     ("undelete", self.web.admin.call_from_route(user, Invocation::of(request)).await.map(drop))
                 }
             };
-            let error = result.err().map(|error| Failure::of(&route_error(error)));
+            let error = result.err().map(|error| Failure::of(&http_error(error, Obstacle::to_string)));
             let status = error.as_ref().map_or(StatusCode::OK, |failure| failure.status);
             self.audit(Act { event, status, repository: Some(name), reference: Some(&selected.reference), auth }).await;
             outcomes.push(Outcome { reference, error });

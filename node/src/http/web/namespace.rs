@@ -6,6 +6,7 @@ use crate::{
     http::{body::Body, error::Error, v2::endpoint::PathError},
     ui::namespace::{self as pages, Content, Form, Tab},
 };
+use flotilla_proto::admin::Refused;
 use flotilla_proto::admin::{
     access::{ListRobots, Password},
     namespaces::{
@@ -113,9 +114,9 @@ impl Page<'_> {
         let settings = self.ask(GetNamespace { namespace: namespace.clone() }).await?;
         let replaces = self.number("version")?;
         let late = || {
-            auth::Error::Conflict(
+            auth::Error::Refused(Refused::Outdated(
                 "someone else has changed these settings; review them and submit the form again".to_owned(),
-            )
+            ))
         };
         if settings.version != replaces {
             return Err(late().into());
@@ -127,7 +128,7 @@ impl Page<'_> {
                 return Err(late().into());
             }
             if let Some(mistake) = plan.mistakes.first() {
-                return Err(auth::Error::Invalid(form.explain(mistake)).into());
+                return Err(auth::Error::Refused(Refused::Invalid(form.explain(mistake))).into());
             }
             if form.needs_preview(&mut plan) {
                 let form = form.clone();

@@ -21,6 +21,7 @@ use crate::{
     ui::{Frame, Markup, assets, sentences},
 };
 use flotilla_metadata as metadata;
+use flotilla_proto::admin::Refused;
 use flotilla_proto::admin::requests::AdminRequest;
 use http::{Response, StatusCode};
 use serde_json::{Map, Value};
@@ -41,31 +42,22 @@ pub(super) static OPENAPI: LazyLock<Value> = LazyLock::new(|| {
     document
 });
 
-/// The error of an operation or a form: each refusal has the status 409.
-fn operation_error(error: admin::Error, explain: ExplainObstacle) -> Error {
-    if error.is_refusal() { registry::Error::Conflict(error.describe(explain)).into() } else { route_error(error) }
-}
-
-/// The error of a REST route: each kind has its own status.
-pub(super) fn route_error(error: admin::Error) -> Error {
+/// The error of an operation, of a REST route or of a form.
+pub(super) fn http_error(error: admin::Error, explain: ExplainObstacle) -> Error {
+    if let Some(refusal) = error.refusal_in_words_of(explain) {
+        return refusal.into();
+    }
     let error = match error {
-        admin::Error::Access(error) => return error.into(),
-        admin::Error::Incomplete { cause, .. } => return route_error(*cause),
+        admin::Error::Incomplete { cause, .. } => return http_error(*cause, explain),
         admin::Error::Registry(error) => error,
         admin::Error::Metadata(error) => error.into(),
-        admin::Error::Forbidden(reason) => registry::Error::Forbidden(reason),
-        admin::Error::Malformed(reason) => registry::Error::Invalid(reason),
-        admin::Error::Refused(reason) => registry::Error::Conflict(reason),
         admin::Error::Busy => registry::Error::Busy,
-        admin::Error::NoRepository { name, .. } | admin::Error::NoRepositoryForUser(name) => {
-            registry::Error::NameUnknown(name)
-        }
-        admin::Error::Panicked(cause) => registry::Error::Internal(cause.to_string()),
         admin::Error::Failed(cause) => {
             let known =
                 cause.downcast().or_else(|cause| cause.downcast::<metadata::Error>().map(registry::Error::from));
             known.unwrap_or_else(|cause| registry::Error::Internal(format!("{cause:#}")))
         }
+        other => registry::Error::Internal(other.describe()),
     };
     error.into()
 }
@@ -79,8 +71,9 @@ impl Call<'_> {
         let limit = if self.http_server.access().policy().role(caller) == Role::User { LIMIT } else { ROLE_LIMIT };
         let mut fields: Map<String, Value> = self.json_within(limit, "expected a JSON object").await?;
         fields.insert("ask".to_owned(), operation.name.into());
-        let request: AdminRequest = serde_json::from_value(fields.into())
-            .map_err(|error| auth::Error::Invalid(format!("invalid request: {:.300}", error.to_string())))?;
+        let request: AdminRequest = serde_json::from_value(fields.into()).map_err(|error| {
+            auth::Error::Refused(Refused::Invalid(format!("invalid request: {:.300}", error.to_string())))
+        })?;
         Ok(headers::json(self.operate(caller, request.into(), None, Obstacle::to_string).await?))
     }
 
@@ -136,9 +129,9 @@ impl Call<'_> {
                     auth,
                 })
                 .await;
-                Err(route_error(denied))
+                Err(http_error(denied, explain))
             }
-            result => result.map_err(|error| operation_error(error, explain)),
+            result => result.map_err(|error| http_error(error, explain)),
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::{
     },
     ui::{Frame, password},
 };
+use flotilla_proto::admin::Refused;
 use flotilla_proto::admin::{access::Password, users::ChangePassword};
 use http::{Response, StatusCode};
 
@@ -59,7 +60,8 @@ impl Call<'_> {
 
     async fn change_password(&self, request: ChangePassword, auth: Option<&'static str>) -> Result<(), Error> {
         let access = self.http_server.access();
-        let disabled = || auth::Error::Conflict("local users are not enabled on this registry".to_owned());
+        let disabled =
+            || auth::Error::Refused(Refused::Disabled("local users are not enabled on this registry".to_owned()));
         let users = access.local_users().ok_or_else(disabled)?;
 
         let name = request.name.clone();

@@ -3,15 +3,15 @@
 use super::{
     Call,
     call::{Failure, html, json},
-    operations::{Page, route_error},
+    operations::{Page, http_error},
     see_other,
     target::RobotAction,
     ui::AUTH,
 };
 use crate::{
-    admin::{self, Handler, Invocation, User},
+    admin::{self, Handler, Invocation},
     auth::{
-        Caller, NotVerified, Role,
+        Caller, NotVerified, Obstacle, Role,
         robots::{Manager, Robots},
     },
     http::{
@@ -40,11 +40,12 @@ impl Call<'_> {
     pub(super) async fn robots_as_json(&self, caller: &Caller, action: RobotAction) -> Result<Response<Body>, Error> {
         let rotates_itself =
             action == RobotAction::Rotate && matches!(caller, Caller::Robot(robot) if robot.has_team());
+        if action == RobotAction::All && is_read(&self.head.method) {
+            return Ok(json(&self.manage_robots(caller, ListRobots {}, None).await?));
+        }
+        // Strangers get no line in the audit log.
         if !rotates_itself {
             self.manager(caller)?;
-            if action == RobotAction::All && is_read(&self.head.method) {
-                return Ok(json(&self.manage_robots(caller, ListRobots {}, None).await?));
-            }
         }
         let change = match action {
             RobotAction::All => RobotChange::Create(
@@ -66,12 +67,8 @@ impl Call<'_> {
         form: Option<Query<'_>>,
         frame: &Frame,
     ) -> Result<Response<Body>, Error> {
-        let access = self.http_server.access();
-        let is_admin = access.policy().role(caller) == Role::Admin;
-        let (all, manager) = match access.robots() {
-            Some(all) if is_admin => (all, Manager::of_admin(caller.clone())),
-            _ => self.manager(caller)?,
-        };
+        let is_admin = self.http_server.access().policy().role(caller) == Role::Admin;
+        let (all, manager) = self.manager(caller)?;
         let field = |name: &str| Some(form?.get(name)?.trim().to_owned()).filter(|text| !text.is_empty());
         let (name, life) = (field("name").unwrap_or_default(), field("life"));
         let allow = form.map(allowed_by_form).unwrap_or_default();
@@ -123,7 +120,12 @@ impl Call<'_> {
 
     fn manager(&self, caller: &Caller) -> Result<(&Robots, Manager), Error> {
         let access = self.http_server.access();
-        access.robots().zip(Manager::of(&access.policy(), caller)).ok_or(Error::NoManager)
+        let policy = access.policy();
+        let manager = match policy.role(caller) {
+            Role::Admin => Some(Manager::of_admin(caller.clone())),
+            Role::Auditor | Role::User => Manager::of(&policy, caller),
+        };
+        access.robots().zip(manager).ok_or(Error::NoManager)
     }
 
     /// Makes a change, and writes it to the audit log. Returns the new secret, if there is one.
@@ -154,7 +156,7 @@ impl Call<'_> {
         Ok(result?.1)
     }
 
-    /// Runs an operation about robots. An admin manages all robots in the web UI, but `/api/v1/robots` knows only the right `manage`.
+    /// Runs an operation about robots.
     async fn manage_robots<T: Send + 'static>(
         &self,
         caller: &Caller,
@@ -163,10 +165,9 @@ impl Call<'_> {
     ) -> Result<T, Error> {
         let invocation = Invocation::of(request);
         let user = self.confirmed_user(caller, &invocation.operation, auth).await?;
-        let role = if auth == AUTH && user.role == Role::Admin { Role::Admin } else { Role::User };
-        self.web.admin.call_from_route(User { role, ..user }, invocation).await.map_err(|error| match error {
+        self.web.admin.call_from_route(user, invocation).await.map_err(|error| match error {
             admin::Error::Forbidden(_) => Error::NoManager,
-            error => route_error(error),
+            error => http_error(error, Obstacle::to_string),
         })
     }
 }

@@ -3,9 +3,9 @@
 use super::{admin::INCOMPLETE, operations::Page};
 use crate::{
     http::{body::Body, error::Error},
-    registry,
     ui::admin::Section,
 };
+use flotilla_proto::admin::Refused;
 use flotilla_proto::admin::{
     accounts::{BlockAccount, UnblockAccount},
     users::{AddUser, ListUsers, RemoveUser, ResetPassword},
@@ -23,7 +23,7 @@ impl Page<'_> {
         }
 
         let users = match self.ask(ListUsers::default()).await {
-            Err(Error::Registry(registry::Error::Conflict(not_enabled))) => Err(not_enabled),
+            Err(Error::Operation(Refused::Disabled(not_enabled))) => Err(not_enabled),
             users => Ok(users?),
         };
         let filter = self.field("text");

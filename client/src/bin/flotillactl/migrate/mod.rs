@@ -230,5 +230,5 @@ async fn counts_nested_groups(registry: &admin::Node) -> anyhow::Result<bool> {
 
 /// True if this registry works and accepts the caller, but has said no to one request.
 fn is_refusal(error: &admin::Error) -> bool {
-    matches!(error, admin::Error::Refused { status: 400 | 404 | 409, .. })
+    matches!(error, admin::Error::Refused { status: 400 | 404..=428, .. })
 }

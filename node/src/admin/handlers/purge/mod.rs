@@ -60,7 +60,10 @@ impl Handler for PurgeImage {
         let reason = checked_reason(&self)?;
         let view = view_for_purge(context).await?;
         if self.everywhere && view.cluster()?.feature_level < PURGE_PLANS_LEVEL {
-            refuse!("this purge needs feature level {PURGE_PLANS_LEVEL}: run `flotillactl cluster upgrade` first");
+            refuse!(
+                Conflict,
+                "this purge needs feature level {PURGE_PLANS_LEVEL}: run `flotillactl cluster upgrade` first"
+            );
         }
         let target = target::resolve(&view, &self)?;
         if let PurgeTarget::Image(name, digest) = &target {
@@ -75,7 +78,10 @@ impl Handler for PurgeImage {
         plan.report.notes = notes;
         let has_changed = self.plan.is_some() && self.plan != plan.report.plan;
         if has_changed {
-            refuse!("nothing was purged, because the plan has changed since the preview: run the command again");
+            refuse!(
+                Outdated,
+                "nothing was purged, because the plan has changed since the preview: run the command again"
+            );
         }
 
         let is_by_operator = matches!(context.sender, Sender::Operator(_));
@@ -134,7 +140,7 @@ impl Handler for EmptyTrash {
         // All these commands do nothing while collection is paused.
         let is_paused = !crate::gc::collects(&metadata.view()?)?;
         if is_paused {
-            refuse!("garbage collection was paused, so the purge is incomplete");
+            refuse!(Conflict, "garbage collection was paused, so the purge is incomplete");
         }
         info!(bytes = plan.report.bytes, items = plan.report.lost.count, "{} emptied the trash", context.who());
         release_layers(context, plan, Reach::FirstStore).await
@@ -165,10 +171,10 @@ async fn release_layers(context: &Context, mut plan: PurgePlan, reach: Reach) ->
 async fn remove_manifests(context: &Context, target: &PurgeTarget, plan: &PurgePlan) -> Result<()> {
     let registry = context.registry();
     let protected = || {
-        Error::Refused(
+        Error::Refused(Refused::Conflict(
             "the purge is incomplete, because an image has just become protected: run the command again for the reason"
                 .to_owned(),
-        )
+        ))
     };
     let (PurgeTarget::Image(_, digest) | PurgeTarget::Everywhere(digest)) = target;
     if let PurgeTarget::Image(name, _) = target
@@ -194,10 +200,12 @@ async fn remove_manifests(context: &Context, target: &PurgeTarget, plan: &PurgeP
 fn checked_reason(request: &PurgeImage) -> Result<&str> {
     let reason = request.reason.as_deref().unwrap_or_default().trim();
     if reason.len() > REASON_BYTES_MAX {
-        return Err(Error::Refused(format!("the reason is longer than {REASON_BYTES_MAX} bytes")));
+        return Err(Error::Refused(Refused::Invalid(format!("the reason is longer than {REASON_BYTES_MAX} bytes"))));
     }
     if reason.is_empty() && request.everywhere && !request.dry_run {
-        return Err(Error::Refused("a purge in every repository needs a reason: add --reason".to_owned()));
+        return Err(Error::Refused(Refused::Invalid(
+            "a purge in every repository needs a reason: add --reason".to_owned(),
+        )));
     }
     Ok(reason)
 }
@@ -210,6 +218,7 @@ async fn view_for_purge(context: &Context) -> Result<View> {
     let gc = view.gc()?.1;
     if gc.mode() != wire::GcMode::On {
         refuse!(
+            Conflict,
             "garbage collection is paused ({}), so nothing can be purged: check the reason, then run `flotillactl gc resume`",
             gc.reason
         );

@@ -22,7 +22,8 @@ impl Handler for PurgeSecondStore {
     async fn run(self, context: &Context) -> Result<Purge> {
         let Self { dry_run, last_purge } = self;
         let until = last_purge.map(hex::decode).transpose();
-        let until = until.map_err(|_| Error::Refused("last_purge is not the token of a dry run".to_owned()))?;
+        let until = until
+            .map_err(|_| Error::Refused(Refused::Invalid("last_purge is not the token of a dry run".to_owned())))?;
         let Services { raft, secondary, .. } = context.services()?;
         let store = secondary.ensure_purgeable().await?.secondary;
 

@@ -2,7 +2,7 @@
 
 use crate::{
     admin::{
-        error::{Error, Result, refuse},
+        error::{Error, Result},
         names,
     },
     registry,
@@ -15,17 +15,18 @@ use flotilla_metadata::{
 use flotilla_proto::{
     admin::{Refused, purge::PurgeImage},
     oci::{Digest, DigestPrefix, ImageName, Selector, Tag},
+    refuse,
     time::rfc3339,
 };
 
 pub(super) fn resolve(view: &View, request: &PurgeImage) -> Result<PurgeTarget> {
     if let Ok(digest) = request.image.parse::<Digest>() {
         let advice = "write REPOSITORY@DIGEST, or add --everywhere to purge the digest in every repository";
-        return if request.everywhere { Ok(PurgeTarget::Everywhere(digest)) } else { refuse!("{advice}") };
+        return if request.everywhere { Ok(PurgeTarget::Everywhere(digest)) } else { refuse!(Invalid, "{advice}") };
     }
 
     if request.image.parse::<DigestPrefix>().is_ok() {
-        refuse!("write the whole digest, including `sha256:`, in place of {}", request.image);
+        refuse!(Invalid, "write the whole digest, including `sha256:`, in place of {}", request.image);
     }
 
     let image: ImageName = names::parse(&request.image, "image")?;
@@ -53,28 +54,32 @@ fn only_target(view: &View, image: &ImageName, tag: &Tag) -> Result<Digest> {
     match targets.as_slice() {
         [only] => Ok(only.digest),
         [] => refuse!(
+            NoImage,
             "there is no image {image}; if it was deleted or purged before, name it by its whole digest, which the audit log has"
         ),
         several => {
             let list = Vec::from_iter(several.iter().map(describe)).join("; ");
-            refuse!("{image} has pointed to several images, so name the one to purge by its digest: {list}")
+            refuse!(Invalid, "{image} has pointed to several images, so name the one to purge by its digest: {list}")
         }
     }
 }
 
 /// For a failed check of the image's tags.
 pub(super) fn explain_tags(error: registry::Error) -> Error {
-    match error {
-        registry::Error::Forbidden(reason) => {
-            Refused(format!("{reason}. To purge the image nevertheless, in every repository, add --everywhere")).into()
+    let error = Error::from(error);
+    match error.refusal() {
+        Some(refusal @ (Refused::Denied(_) | Refused::Immutable(_))) => {
+            let advice = format!("{refusal}. To purge the image nevertheless, in every repository, add --everywhere");
+            refusal.saying(advice).into()
         }
-        other => other.into(),
+        _ => error,
     }
 }
 
 pub(super) fn explain(request: &PurgeImage, reason: ImageRefusal) -> Refused {
     let asked = &request.image;
-    Refused(match reason {
+    let refusal = if matches!(reason, ImageRefusal::Unknown) { Refused::NoImage } else { Refused::Conflict };
+    refusal(match reason {
         ImageRefusal::Unknown if request.everywhere => format!(
             "no repository has {asked}, and there is no record of it. If it was collected long ago, or pushed after the point to \
              which the registry was restored, its copies in the stores expire by themselves"

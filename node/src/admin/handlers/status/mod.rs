@@ -26,7 +26,7 @@ impl Handler for GetStatus {
 
     async fn run(self, context: &Context) -> Result<Status> {
         if self.hash && matches!(context.sender, Sender::User(_)) {
-            refuse!("the hash reads the whole state, so it needs the socket of a node");
+            refuse!(Denied, "the hash reads the whole state, so it needs the socket of a node");
         }
         context.admin.status(self.hash).await
     }

@@ -122,7 +122,7 @@ async fn the_quota_of_an_admin_replaces_the_default_and_owners_can_only_lower_it
         assert!(
             matches!(
                 stage.change_pay(create(wrong)).await,
-                Err(Error::Invalid(_) | Error::Obstacle(Obstacle::NoOwner(_)))
+                Err(Error::Refused(flotilla_proto::admin::Refused::Invalid(_)) | Error::Obstacle(Obstacle::NoOwner(_)))
             ),
             "{wrong}"
         );

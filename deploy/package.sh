@@ -45,7 +45,6 @@ prefix() {
     install -D -m 644 -t "$1/share/flotilla" systemd/{config.yml,keys.conf} haproxy.cfg nginx.conf prometheus/alerts.yml \
         grafana/flotilla.json ../LICENSE
     mkdir -p "$1/share/doc/flotilla"
-    # docs/openapi.yaml is a symbolic link into the source tree, which the packages do not contain.
     cp -r --dereference --no-preserve=mode ../docs ../CHANGELOG.md "$1/share/doc/flotilla"
 
     if [ -n "$repository" ]; then

@@ -6,6 +6,7 @@
 //! * [`parallel`]: reads of a large blob over several connections.
 //! * [`retry`]: retries after temporary errors.
 //! * [`admin`]: the operator API of a Flotilla node.
+//! * [`config_files`]: reads the directory of `flotillactl config`.
 //! * [`error`]: the error type.
 //! * [`findings`]: the result of a search for vulnerabilities, in words and as CSV.
 //! * [`text`]: text files, and text for terminals.
@@ -17,6 +18,7 @@
 pub mod admin;
 #[cfg(feature = "cli")]
 pub mod common_commands;
+pub mod config_files;
 pub mod error;
 pub mod findings;
 #[cfg(feature = "cli")]

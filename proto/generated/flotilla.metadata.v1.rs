@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126, 127, 128, 129, 130, 131, 132, 133, 134, 135, 136, 137"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126, 127, 128, 129, 130, 131, 132, 133, 134, 135, 136, 137, 138"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -248,6 +248,8 @@ pub mod command {
         PurgeManifests(super::PurgeManifests),
         #[prost(message, tag = "137")]
         ScheduleSecondStorePurge(super::ScheduleSecondStorePurge),
+        #[prost(message, tag = "138")]
+        ChangeTogether(super::ChangeTogether),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -1400,6 +1402,25 @@ pub struct UseManifests {
     pub manifests: ::prost::alloc::vec::Vec<LinkId>,
     #[prost(message, repeated, tag = "2")]
     pub pulls: ::prost::alloc::vec::Vec<PullCount>,
+    /// from feature level 8 on; max. 1,000
+    #[prost(message, repeated, tag = "3")]
+    pub pullers: ::prost::alloc::vec::Vec<PullBy>,
+}
+/// An account has downloaded a manifest. `account` is empty for an anonymous client.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PullBy {
+    #[prost(message, optional, tag = "1")]
+    pub manifest: ::core::option::Option<LinkId>,
+    #[prost(string, tag = "2")]
+    pub account: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub at_wall: u64,
+}
+/// The last recorded download of a manifest by an account, key (repository, digest, account).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LastPull {
+    #[prost(uint64, tag = "1")]
+    pub at_wall: u64,
 }
 /// Records pulls that another registry has served (max. 1,000), unless a later one is known. `Done` contains their number.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1826,6 +1847,12 @@ pub struct Cluster {
     /// what was removed before this time may have no `Removed` record
     #[prost(uint64, tag = "31")]
     pub removed_since_mono: u64,
+    /// number of `LastPull` records
+    #[prost(uint64, tag = "32")]
+    pub last_pulls: u64,
+    /// number of changes of `Remote` records
+    #[prost(uint64, tag = "33")]
+    pub remotes_revision: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Adoption {
@@ -2155,6 +2182,9 @@ pub struct Robot {
     /// from feature level 5 on, for a robot that a user has created
     #[prost(message, optional, tag = "8")]
     pub team: ::core::option::Option<Team>,
+    /// from feature level 8 on: an admin has given it to the namespace in its name
+    #[prost(bool, tag = "9")]
+    pub of_namespace: bool,
 }
 /// A user whose password the cluster stores, key (name).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3705,6 +3735,94 @@ pub struct Tombstone {
     #[prost(bool, tag = "5")]
     pub followed: bool,
 }
+/// Applies all steps in their order, or none if one of them would change nothing. `Done` contains 1 or 0. Needs feature level 8.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeTogether {
+    #[prost(message, repeated, tag = "1")]
+    pub steps: ::prost::alloc::vec::Vec<ChangeStep>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeStep {
+    #[prost(oneof = "change_step::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    pub kind: ::core::option::Option<change_step::Kind>,
+}
+/// Nested message and enum types in `ChangeStep`.
+pub mod change_step {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        SetPolicy(super::SetPolicy),
+        #[prost(message, tag = "2")]
+        SetNamespace(super::SetNamespace),
+        #[prost(message, tag = "3")]
+        SetRobot(super::SetRobot),
+        #[prost(message, tag = "4")]
+        UpdateRobot(super::UpdateRobot),
+        #[prost(message, tag = "5")]
+        SetWebhook(super::SetWebhook),
+        #[prost(message, tag = "6")]
+        SetRemote(super::SetRemote),
+        #[prost(message, tag = "7")]
+        SetManagedSettings(super::ManagedSettings),
+        #[prost(message, tag = "8")]
+        RenameRepository(super::Rename),
+        /// Moves its repositories, also the deleted ones, its activity and its webhooks. Other steps move the rest.
+        #[prost(message, tag = "9")]
+        RenameNamespace(super::Rename),
+    }
+}
+/// An upstream or a replication rule that was set through the API, key (kind, name).
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct Remote {
+    /// `Cluster.remotes_revision` after its last change; set by apply
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    /// a JSON object with the keys that it would have in the configuration file
+    #[prost(string, tag = "2")]
+    pub settings: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub password: ::prost::bytes::Bytes,
+}
+/// Replaces the record if it has the expected revision, which is 0 for none. Without `remote`, deletes it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetRemote {
+    #[prost(enumeration = "RemoteKind", tag = "1")]
+    pub kind: i32,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub expected_revision: u64,
+    #[prost(message, optional, tag = "4")]
+    pub remote: ::core::option::Option<Remote>,
+}
+/// The settings that the last `flotillactl config apply` had files for, key ().
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ManagedSettings {
+    /// where people find these files; empty if they are not in use any more
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Fails if nothing has the name `from`, or a repository has a new name already.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rename {
+    #[prost(string, tag = "1")]
+    pub from: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub to: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub forward_ms: u64,
+}
+/// Pulls of a former name are answered from the new one. Key (name of a repository), or (name of a namespace, `/`).
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Forward {
+    #[prost(string, tag = "1")]
+    pub to: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub until_mono: u64,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ActorKind {
@@ -4162,6 +4280,32 @@ impl SiteRole {
             "SITE_ROLE_REPLICA" => Some(Self::Replica),
             "SITE_ROLE_ASKING" => Some(Self::Asking),
             "SITE_ROLE_LEAVING" => Some(Self::Leaving),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RemoteKind {
+    Upstream = 0,
+    ReplicationRule = 1,
+}
+impl RemoteKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Upstream => "REMOTE_KIND_UPSTREAM",
+            Self::ReplicationRule => "REMOTE_KIND_REPLICATION_RULE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REMOTE_KIND_UPSTREAM" => Some(Self::Upstream),
+            "REMOTE_KIND_REPLICATION_RULE" => Some(Self::ReplicationRule),
             _ => None,
         }
     }

@@ -47,7 +47,8 @@ fn every_secret_of_a_stored_message_can_be_erased() -> Result<(), Box<dyn Error>
         let mut fields = messages.iter().flat_map(|message| message.fields());
         fields.any(|field| field.kind().as_message() == Some(message))
     };
-    let stored = messages.iter().filter(|message| !is_part(message));
+    // `Remote` is both a part of a command and a record.
+    let stored = messages.iter().filter(|message| !is_part(message) || message.name() == "Remote");
     let secrets = stored.map(|message| (message.name().to_owned(), paths(message)));
     let secrets: Vec<_> = secrets.filter(|(_, paths)| !paths.is_empty()).collect();
     let listed = SECRETS.iter().map(|(name, paths)| {

@@ -50,10 +50,14 @@ async fn each_change_leaves_its_line_and_no_read_or_dry_run_leaves_one() {
 
     let log = fs::read_to_string(log).unwrap();
     let mut lines = log.lines().map(|line| line.parse::<Value>().unwrap()).filter(|line| line["auth"] == "socket");
+    let mut differences = String::new();
     for row in rows.iter().filter(|row| !row["audit"].is_null()) {
         let mut line = lines.next().unwrap_or_else(|| panic!("no line for {row}"));
         line.as_object_mut().unwrap().retain(|field, _| !VARYING.contains(&field.as_str()));
-        assert_eq!(line, row["audit"], "{}", row["request"]);
+        if line != row["audit"] {
+            differences += &format!("{}\n", json!({"request": row["request"], "audit": line}));
+        }
     }
+    assert!(differences.is_empty(), "these requests left other lines than expected:\n{differences}");
     assert_eq!(lines.next(), None);
 }

@@ -40,6 +40,7 @@ mod fairness;
 mod faults;
 mod feed;
 mod files;
+mod gitops;
 mod growth;
 mod guides;
 mod header_case;

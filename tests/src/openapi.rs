@@ -6,13 +6,8 @@ use serde_json::Value;
 use std::sync::LazyLock;
 
 static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
-    let texts = [include_str!("../../docs/openapi.yaml"), include_str!("../../node/src/ui/operations.yaml")];
-    let [mut document, operations]: [Value; 2] = texts.map(|text| serde_yaml_ng::from_str(text).expect("YAML"));
-    for part in ["/paths", "/components/schemas"] {
-        let more = operations.pointer(part).and_then(Value::as_object).expect(part).clone();
-        document.pointer_mut(part).and_then(Value::as_object_mut).expect(part).extend(more);
-    }
-    document
+    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/openapi.yaml"));
+    serde_yaml_ng::from_str(&text.expect("the OpenAPI document")).expect("YAML")
 });
 
 /// Checks an answer, if it is one of the API.
@@ -44,6 +39,9 @@ pub fn check(method: &Method, target: &str, status: StatusCode, body: &[u8]) {
 }
 
 fn validate(schema: &Value, value: &Value) -> Result<(), String> {
+    if *schema == true {
+        return Ok(());
+    }
     for (keyword, rule) in schema.as_object().ok_or("undocumented")? {
         let list = rule.as_array().map_or(std::slice::from_ref(rule), Vec::as_slice);
         let mut fields = value.as_object().into_iter().flatten();

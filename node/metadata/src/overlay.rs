@@ -1,7 +1,7 @@
 //! A view of the state with further log entries applied in memory. The state itself does not change.
 
 use super::{
-    View,
+    Command, View,
     layers::{Layer, Layered, Visit},
     state::{
         self,
@@ -9,7 +9,7 @@ use super::{
     },
 };
 use flotilla_proto::wire::metadata as wire;
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
 /// Largest number of records that are read from the view at a time.
 const PAGE_MAX: usize = 64;
@@ -50,9 +50,29 @@ impl Overlay {
     }
 }
 
+impl View {
+    /// The state as these steps would leave it; `None` if they would be refused.
+    pub fn after(&self, steps: &[wire::ChangeStep]) -> Result<Option<Self>, TablesError> {
+        let mut overlay = Overlay::new(self.clone());
+        let command = Command::ChangeTogether(wire::ChangeTogether { steps: steps.to_vec() });
+        let is_applied = state::apply_offline(&mut overlay, 0, command)? > 0;
+        Ok(is_applied.then(|| Self::new(Arc::new(overlay))))
+    }
+}
+
 impl Layer for View {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TablesError> {
         self.tables().get(key)
+    }
+
+    fn visit(&self, range: Range<&[u8]>, visit: &mut Visit<'_>) -> Result<bool, TablesError> {
+        (self.tables() as &dyn Tables).visit(range, visit)
+    }
+}
+
+impl Layer for &dyn Tables {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TablesError> {
+        Tables::get(*self, key)
     }
 
     fn visit(&self, range: Range<&[u8]>, visit: &mut Visit<'_>) -> Result<bool, TablesError> {
@@ -60,7 +80,7 @@ impl Layer for View {
         let mut limit: usize = 2;
         let mut start = range.start.to_vec();
         loop {
-            let page = self.tables().scan(&start, range.end, limit)?;
+            let page = Tables::scan(*self, &start, range.end, limit)?;
             if !page.iter().all(|(key, value)| visit(key, value)) {
                 return Ok(false);
             }
@@ -102,7 +122,6 @@ mod tests {
     use super::*;
     use crate::state::MemoryTables;
     use proptest::{collection, option, prelude::*};
-    use std::sync::Arc;
 
     fn bytes() -> impl Strategy<Value = Vec<u8>> {
         collection::vec(0..3_u8, 0..4)

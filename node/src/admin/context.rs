@@ -12,6 +12,7 @@ use crate::{
     proxy::Proxy,
     registry::Registry,
 };
+use flotilla_base::config::Config;
 use flotilla_metadata::{self as metadata, MetadataStore, RequestInfo, Terms, View};
 use flotilla_proto::{
     admin::Refused,
@@ -125,6 +126,11 @@ impl Context {
     pub(super) fn proxy(&self) -> Result<Proxy> {
         let absent = "the configuration of this node has no upstreams: add one to `proxy.upstreams`";
         self.admin.proxy.read().clone().ok_or_else(|| Error::Refused(Refused::Disabled(absent.to_owned())))
+    }
+
+    /// The configuration as this node has last read it from its file.
+    pub(super) fn node_config(&self) -> Result<Config> {
+        self.admin.node_config.read().clone().ok_or_else(Error::no_metadata)
     }
 
     /// The state with every acknowledged change.

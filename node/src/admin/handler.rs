@@ -116,15 +116,15 @@ fn with_json_response<R: Handler<O>, O: Into<R::Answer> + Send + 'static>(reques
 
 /// Connects each row of the table of requests to its handler. A row without a handler does not compile.
 macro_rules! declare_operations {
-    ($($request:ident => $answer:ty $(, $port:ident)?;)*) => {
+    ($($subject:ident { $($request:ident => $answer:ty $(, $port:ident)?;)* })*) => {
         pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> =
-            LazyLock::new(|| vec![$(Operation::of(AdminRequest::$request)),*]);
+            LazyLock::new(|| vec![$($(Operation::of(AdminRequest::$request),)*)*]);
 
         /// An invocation that yields the JSON of the response.
         impl From<AdminRequest> for Invocation<Bytes> {
             fn from(request: AdminRequest) -> Self {
                 match request {
-                    $(AdminRequest::$request(request) => with_json_response(request),)*
+                    $($(AdminRequest::$request(request) => with_json_response(request),)*)*
                 }
             }
         }

@@ -37,7 +37,7 @@ use crate::{
     auth::Access, browse::Browser, fencing::Fencing, integrity::verify::Verifier, proxy::Proxy, registry::Registry,
     second_store::SecondaryStore, stateless::FleetReports, webhooks,
 };
-use flotilla_base::{audit::Audit, lifecycle::Lifecycle, limits::Pool};
+use flotilla_base::{audit::Audit, config::Config, lifecycle::Lifecycle, limits::Pool};
 use flotilla_proto::admin::{Problem, Status, addresses::Addresses};
 use flotilla_raft::RaftStore;
 use parking_lot::{Mutex, RwLock};
@@ -56,6 +56,8 @@ pub(crate) struct Admin {
     /// `None` in unit tests that run without Raft.
     services: Option<Services>,
     proxy: RwLock<Option<Proxy>>,
+    /// The configuration as the node has last read it from its file. `None` in unit tests.
+    node_config: RwLock<Option<Config>>,
     /// Runtime that answers the requests.
     runtime: Handle,
     unrestricted_requests: Arc<Semaphore>,
@@ -103,6 +105,7 @@ impl Admin {
             lifecycle,
             services,
             proxy: RwLock::new(None),
+            node_config: RwLock::new(None),
             runtime: Handle::current(),
             unrestricted_requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             restricted_requests: Pool::new(REQUESTS_MAX as u64),
@@ -113,6 +116,10 @@ impl Admin {
 
     pub(crate) fn set_proxy(&self, proxy: Option<Proxy>) {
         *self.proxy.write() = proxy;
+    }
+
+    pub(crate) fn set_node_config(&self, config: Config) {
+        *self.node_config.write() = Some(config);
     }
 
     /// The status of this node, its cluster and the stateless nodes. `hash` adds a hash of the node's whole state.

@@ -1,5 +1,6 @@
 //! The policy as the YAML document that operators write. The document of a namespace has some of its keys (`namespace`).
 
+mod assigned;
 mod item;
 mod keep;
 mod namespace;
@@ -9,6 +10,7 @@ mod rates;
 mod reference;
 mod trust;
 
+pub(super) use assigned::Assigned;
 pub(crate) use item::Item;
 pub(crate) use keep::{bytes, span};
 
@@ -50,8 +52,8 @@ const RULE: &str = "write `- {repositories: [\"team/**\"], users: [ann], rights:
 const RIGHTS: [&str; 7] = ["pull", "push", "delete", "manage", "own", "scan", "report"];
 
 /// A document without mistakes.
-#[derive(Debug, Default, PartialEq)]
-pub(super) struct Document {
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Document {
     /// The version that it was made from, if it says so.
     pub(super) version: Option<u64>,
     pub(super) groups: Vec<wire::PolicyGroup>,
@@ -68,6 +70,7 @@ pub(super) struct Document {
     pub(super) contact: String,
     /// `None` for the policy.
     pub(super) namespace: Option<String>,
+    pub(super) assigned: Assigned,
 }
 
 /// Collects the mistakes of a document.
@@ -120,7 +123,7 @@ fn nearest(word: &str, known: &[&str]) -> String {
 
 impl Document {
     /// Reads a document, or names all its mistakes.
-    pub(super) fn read(text: &str) -> Result<Self, Vec<ValidationError>> {
+    pub(crate) fn read(text: &str) -> Result<Self, Vec<ValidationError>> {
         Self::read_for(None, text)
     }
 
@@ -131,6 +134,17 @@ impl Document {
             Some(name) => reader.namespace(name, text),
             None => reader.document(text),
         };
+        Self::finish(reader, document, text)
+    }
+
+    /// The same for the settings of a namespace that are parsed already.
+    pub(crate) fn read_value(namespace: &str, value: Value) -> Result<Self, Vec<ValidationError>> {
+        let mut reader = Reader::default();
+        let document = reader.namespace_value(namespace, value);
+        Self::finish(reader, document, "")
+    }
+
+    fn finish(mut reader: Reader, document: Self, text: &str) -> Result<Self, Vec<ValidationError>> {
         let sizes = document
             .rules
             .iter()
@@ -153,8 +167,9 @@ impl Document {
     }
 
     /// The document without the comments and the layout of its author.
-    pub(super) fn write(&self) -> String {
+    pub(crate) fn write(&self) -> String {
         let mut text = self.version.map(|version| format!("version: {version}\n")).unwrap_or_default();
+        text += &self.assigned.write();
         if self.namespace.is_none() {
             text += if self.groups.is_empty() { "groups: {}\n" } else { "groups:\n" };
         }
@@ -198,12 +213,21 @@ impl Document {
             owners: owners.unwrap_or_default(),
             contact: record.contact,
             namespace: None,
+            assigned: Assigned::default(),
         }
     }
 
+    /// The same for a namespace, with its owners and its quota.
+    pub(crate) fn of_namespace(name: &str, record: wire::Policy) -> Self {
+        let assigned = Assigned::of(&record);
+        Self { namespace: Some(name.to_owned()), assigned, ..Self::of_record(record) }
+    }
+
     /// The record of this document as `version`. Its text is `written` with that version, unless its layout does not allow that.
+    /// The owners and the quota of a namespace are left out: the caller stores them in `assignment`.
     pub(super) fn record(self, written: &str, version: u64) -> wire::Policy {
-        let this = Self { version: Some(version), ..self };
+        let this = Self { version: Some(version), assigned: Assigned::default(), ..self };
+        let written = if this.namespace.is_some() { &assigned::remove_from(written) } else { written };
         let lines = written.lines().filter(|line| !line.starts_with("version:") && line.trim_end() != "---");
         let text = lines.fold(format!("version: {version}\n"), |text, line| text + line + "\n");
         let text = if Self::read_for(this.namespace.as_deref(), &text).is_ok_and(|read| read == this) {
@@ -232,7 +256,10 @@ impl Document {
     /// it does with a line that a carriage return overwrites.
     pub(super) fn shown_text(&self, stored: String) -> String {
         let is_plain = |part: &str| visible(part) == part;
-        if stored.split(['\n', '\t']).all(is_plain) { stored } else { self.write() }
+        match stored.split_once('\n').filter(|_| stored.split(['\n', '\t']).all(is_plain)) {
+            Some((version, rest)) => format!("{version}\n{}{rest}", self.assigned.write()),
+            None => self.write(),
+        }
     }
 
     /// Members of groups, rules and settings, each under its one-line form. Their order has no effect.
@@ -241,7 +268,8 @@ impl Document {
             group.members.iter().map(|member| format!("group {}: {member}", group.name)).collect()
         };
         let rates = (1..).zip(&self.rates).map(|(number, rule)| format!("rate {number} {}", rates::line(rule)));
-        let others = self.groups.iter().flat_map(members).chain(self.single_lines()).chain(rates).map(Item::Other);
+        let others = self.groups.iter().flat_map(members).chain(self.single_lines()).chain(rates);
+        let others = others.chain(self.assigned.items()).map(Item::Other);
 
         let rules = self.rules.iter().cloned().map(Item::Rule);
         let all = rules.chain(keep::items(&self.keep)).chain(trust::items(&self.trust)).chain(others);
@@ -312,6 +340,7 @@ impl Reader {
             auditors: self.role("auditors", value),
             owners: self.owner_limits(&value["owners"]),
             namespace: None,
+            assigned: Assigned::default(),
             contact: self.contact(value),
             secret_life_ms: self.secret_life(&value["robots"]),
         }

@@ -1,13 +1,16 @@
 //! Operations of operators on access. This file reads, plans and applies the policy.
 //!
 //! `warnings` finds what a policy probably does not mean. `check` and `who` say what it permits. `accounts` shows and blocks people.
-//! `namespaces` reads, plans and applies their documents, and `ownership` changes their owners.
+//! `namespaces` reads, plans and applies their documents, and `ownership` changes their owners. `declared` plans
+//! for a directory of files, and `rename` for the new name of a namespace.
 
 mod accounts;
 mod check;
+pub(crate) mod declared;
 mod members;
 mod namespaces;
 mod ownership;
+pub(crate) mod rename;
 mod users;
 mod warnings;
 mod who;
@@ -27,7 +30,7 @@ use super::{
     suspension::{self, SuspensionPlan},
 };
 use crate::{retention, warning::Warning};
-use flotilla_metadata::clock;
+use flotilla_metadata::{self as metadata, View, clock};
 use flotilla_proto::{admin::Refused, refuse};
 
 use flotilla_proto::{
@@ -36,6 +39,7 @@ use flotilla_proto::{
         namespaces::namespace_of,
     },
     browse::Time,
+    metadata::CONFIGURATION_LEVEL,
     wire::metadata as wire,
 };
 use std::sync::Arc;
@@ -84,10 +88,40 @@ impl AccessManagement<'_> {
         let present = self.present().await?;
         let wire::Policy { version, applied_wall, .. } = present;
         let text = Document { version: Some(version), ..Document::of_record(present.clone()) }.shown_text(present.text);
-        Ok(access::Policy { version, applied: (version > 0).then_some(Time(applied_wall)), text })
+        let managed_in = Some(self.records.metadata.view()?.managed_settings()?.source).filter(|it| !it.is_empty());
+        Ok(access::Policy { version, applied: (version > 0).then_some(Time(applied_wall)), text, managed_in })
     }
 
-    async fn present(&self) -> Result<wire::Policy, Error> {
+    /// Makes all these changes at once, or fails because the state has changed since they were planned.
+    pub(crate) async fn change_together(
+        &self,
+        actor: Option<wire::Actor>,
+        steps: Vec<wire::ChangeStep>,
+    ) -> Result<(), Error> {
+        if !self.records.has_level(CONFIGURATION_LEVEL)? {
+            refuse!(
+                Conflict,
+                "this needs feature level {CONFIGURATION_LEVEL}: run `flotillactl cluster upgrade` first"
+            );
+        }
+        match self.records.change_by(actor, wire::ChangeTogether { steps }).await {
+            Ok(0) => {
+                refuse!(Outdated, "nothing was changed, because somebody else has just changed a part of it: try again")
+            }
+            Err(Error::Metadata(metadata::Error::TooLarge)) => {
+                refuse!(Invalid, "nothing was changed, because these changes are larger than 8 MiB: make them in parts")
+            }
+            changed => changed.map(drop),
+        }
+    }
+
+    /// Fails at a standby that gets its access from its home.
+    pub(crate) fn ensure_access_may_change(&self) -> Result<(), Error> {
+        self.records.ensure_users_may_change_access()
+    }
+
+    /// The record of the policy; before the first one, the rules of the configuration as version 0.
+    pub(crate) async fn present(&self) -> Result<wire::Policy, Error> {
         let stored = self.records.view().await?.policy()?;
         Ok(stored.unwrap_or_else(|| {
             let rules = self.access.policy().rules().written().cloned().collect();
@@ -155,21 +189,12 @@ impl AccessManagement<'_> {
             }
         };
         let warnings = self.warnings(&document).await?;
-        let (mut plan, mut record) = compare(&in_force, document, text);
+        let (before, text, has_auth) = (in_force.clone(), text.to_owned(), self.access.has_users());
+        let (mut plan, record) =
+            self.records.scan(move |view| next_policy(view, &before, document, &text, has_auth)).await?;
         let login_changes = self.access.login_changes(&in_force, &record).into_iter().map(Warning::Other);
-        plan.warnings = login_changes.chain(warnings).collect();
-        let cluster = self.records.metadata.view()?.cluster()?;
-
-        let suspensions = self.plan_suspensions(record.clone()).await?;
-        record.suspensions = suspensions.suspensions;
-        plan.changes.extend(suspensions.changes);
-        plan.warnings.extend(suspensions.warnings);
-
-        plan.warnings.extend(self.robot_warnings(in_force.clone(), record.clone()).await?);
-        succeed(&mut record, &in_force, &cluster);
-        let has_auth = self.access.has_users();
-        plan.mistakes.extend(open_rules::check_successor(&mut record, &in_force, has_auth, cluster.feature_level));
-        plan.is_new &= plan.mistakes.is_empty();
+        plan.warnings.splice(..0, login_changes.chain(warnings));
+        plan.warnings.extend(self.robot_warnings(in_force, record.clone()).await?);
         if plan.mistakes.is_empty() {
             self.forecast(&record, &mut plan).await?;
         }
@@ -223,11 +248,35 @@ impl AccessManagement<'_> {
     }
 }
 
+/// The changes that a policy makes, also to the namespaces in `view`, and its record. `has_auth` is true if users can log in.
+fn next_policy(
+    view: &View,
+    in_force: &wire::Policy,
+    document: Document,
+    text: &str,
+    has_auth: bool,
+) -> Result<(DocumentPlan, wire::Policy), metadata::Error> {
+    let (mut plan, mut record) = compare(in_force, document, text);
+    let suspensions = suspension::plan(view, record.clone())?;
+    record.suspensions = suspensions.suspensions;
+    plan.changes.extend(suspensions.changes);
+    plan.warnings.extend(suspensions.warnings);
+
+    let cluster = view.cluster()?;
+    succeed(&mut record, in_force, &cluster);
+    plan.mistakes.extend(open_rules::check_successor(&mut record, in_force, has_auth, cluster.feature_level));
+    plan.is_new &= plan.mistakes.is_empty();
+    Ok((plan, record))
+}
+
 /// The changes that a document with this text makes, and its record as the next version.
 fn compare(in_force: &wire::Policy, document: Document, text: &str) -> (DocumentPlan, wire::Policy) {
     let version = in_force.version;
     let mut plan = DocumentPlan { version, ..DocumentPlan::default() };
-    let before = Document::of_record(in_force.clone()).items();
+    let before = match &document.namespace {
+        Some(name) => Document::of_namespace(name, in_force.clone()).items(),
+        None => Document::of_record(in_force.clone()).items(),
+    };
     let after = document.items();
     let removed = before.iter().filter(|(line, _)| !after.contains_key(*line));
     let added = after.iter().filter(|(line, _)| !before.contains_key(*line));

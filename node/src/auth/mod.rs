@@ -64,7 +64,7 @@ pub(crate) use htpasswd::{PasswordFile, stamp_of};
 pub(crate) use login::{Login, Logins};
 pub(crate) use lookup::{ANONYMOUS, Lookup};
 pub(crate) use management::AccessManagement;
-pub(crate) use management::{Audience, Author, OwnershipChange};
+pub(crate) use management::{Audience, Author, OwnershipChange, declared, rename};
 pub(crate) use obstacle::Obstacle;
 pub(crate) use pattern::{covers, matches};
 pub(crate) use policy::Role;

@@ -1,14 +1,17 @@
 //! Robots: accounts for machines, each with its own list of rights. The state has only the hashes of their secrets.
 //!
 //! This file verifies them. `manager` decides which robots a user may have, `changes` creates them, `problems` watches their
-//! secrets, `leavers` ends those of people who have left, and `imported` has those from Harbor.
+//! secrets, `leavers` ends those of people who have left, `imported` has those from Harbor, and `declared` those in files.
 
 mod changes;
+mod declared;
 mod imported;
 mod leavers;
 mod manager;
 mod problems;
 
+pub(crate) use changes::NAMESPACE_ROBOTS_MAX;
+pub(crate) use declared::DeclaredRobot;
 pub(super) use imported::CREATED_BY_HARBOR;
 pub(crate) use manager::Manager;
 pub(super) use manager::first_missing;
@@ -57,8 +60,9 @@ pub(crate) struct Robot {
     pub(super) name: String,
     pub(super) allowed: Vec<Allowed>,
     pub(super) team: Option<wire::Team>,
-    /// True if an operator or an admin has created it.
+    /// True if it belongs to the registry.
     pub(super) is_of_operator: bool,
+    pub(super) is_of_namespace: bool,
     /// For the robot of a user: the person who has got its newest secret, or else its creator.
     pub(super) holder: Option<String>,
     /// Identifies the secret that it used.
@@ -116,9 +120,11 @@ fn wall_end(secret: &wire::RobotSecret) -> Option<u64> {
     secret.until_wall.into_iter().chain(secret.grace_until_wall).min()
 }
 
-/// The end of a secret by the wall clock.
+/// The end of a secret by the wall clock. The replicated clock only runs slower, so an end by it counts only if no other was stored
+/// with it. So two reads agree.
 pub(super) fn end_of(secret: &wire::RobotSecret, mono: u64) -> Option<Time> {
-    let by_mono = secret.until_mono.map(|until| (clock::wall_ms() + until).saturating_sub(mono));
+    let by_mono = secret.until_mono.filter(|until| secret.until_wall.is_none() || *until <= mono);
+    let by_mono = by_mono.map(|until| (clock::wall_ms() + until).saturating_sub(mono));
     by_mono.into_iter().chain(wall_end(secret)).min().map(Time)
 }
 
@@ -146,7 +152,10 @@ pub(super) fn short_name(name: &str) -> &str {
 
 /// The full name of the robot that a client means. The secret tells apart the robots that share a short name.
 fn meant_name(view: &View, typed: &str, hash: &[u8]) -> Result<String, metadata::Error> {
-    Ok(view.robot_with_secret(hash)?.filter(|name| short_name(name) == typed).unwrap_or_else(|| typed.to_owned()))
+    let Some(name) = view.robot_with_secret(hash)?.filter(|name| name != typed) else { return Ok(typed.to_owned()) };
+    // After the rename of its namespace, its former name works for as long as pulls are forwarded.
+    let is_meant = short_name(&name) == typed || view.renamed(typed)?.is_some_and(|present| present.as_str() == name);
+    Ok(if is_meant { name } else { typed.to_owned() })
 }
 
 pub(super) fn has_ended(secret: &wire::RobotSecret, mono: u64) -> bool {
@@ -192,15 +201,15 @@ impl fmt::Display for Allowed {
     }
 }
 
-/// True if an operator or an admin has created the robot.
+/// True if the robot belongs to the registry: an operator or an admin has created it, and not given it to a namespace.
 pub(super) fn is_of_operator(record: &wire::Robot) -> bool {
-    record.team.is_none() && record.created_by.is_empty()
+    record.team.is_none() && record.created_by.is_empty() && !record.of_namespace
 }
 
 impl Robot {
     /// True if it may rotate its own secret.
     pub(crate) fn has_team(&self) -> bool {
-        self.team.is_some()
+        self.team.is_some() || self.is_of_namespace
     }
 
     /// The robot as a caller, whatever its secret.
@@ -216,7 +225,9 @@ impl Robot {
             allowed: Allowed::of(record),
             team: record.team.clone(),
             is_of_operator: is_of_operator(record),
-            holder: (!is_of_operator(record)).then(|| receiver.unwrap_or(&record.created_by).clone()),
+            is_of_namespace: record.of_namespace,
+            holder: Some(receiver.unwrap_or(&record.created_by).clone())
+                .filter(|name| !is_of_operator(record) && !name.is_empty()),
             stamp,
             may_only_pull: false,
         }

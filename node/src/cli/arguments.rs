@@ -149,12 +149,13 @@ pub(crate) enum Config {
     /// Validate a configuration and print each effective setting with its source; if it is invalid, print only the
     /// errors
     #[command(after_help = "flotilla config check /etc/flotilla/config.yml\n\
-        flotilla config check --running node-1.example:5001 new-config.yml")]
+        flotilla config check --running node-1.example:5001 new-config.yml\n\
+        flotilla config check registry/")]
     Check {
         /// Also check that the configured blob stores belong to the cluster with this metrics port (http.debug.addr)
         #[arg(long, value_name = "HOST:PORT")]
         running: Option<String>,
-        /// Configuration file [default: same as for `serve`]
+        /// Configuration file, or a directory of files for `flotillactl config apply` [default: same as for `serve`]
         config: Option<PathBuf>,
     },
 }

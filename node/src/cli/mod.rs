@@ -11,6 +11,7 @@ mod dev;
 use crate::server;
 use arguments::{Command, Config};
 use flotilla_base::{config, lifecycle::Lifecycle, telemetry};
+use flotilla_client::{text::visible, words::count};
 use flotilla_proto::admin::Collect;
 use flotilla_raft::{self as raft, Failure};
 use std::{io::Write as _, os::unix::process::CommandExt as _, path::Path, process::ExitCode, time::Duration};
@@ -98,6 +99,9 @@ pub fn main(commit: &str, manual: &'static include_dir::Dir<'static>) -> ExitCod
                 }),
             }
         }
+        Command::Config(Config::Check { config: Some(directory), .. }) if directory.is_dir() => {
+            check_directory(&directory)
+        }
         Command::Config(Config::Check { config, running }) => match (check(config.as_deref()), running) {
             (code, Some(ops)) if code == ExitCode::SUCCESS => {
                 offline(config.as_deref(), |config| runtime.block_on(commands::check_running(config, &ops)))
@@ -119,6 +123,23 @@ pub fn main(commit: &str, manual: &'static include_dir::Dir<'static>) -> ExitCod
     // A blocking file operation that hangs must not keep the process running.
     runtime.shutdown_timeout(Duration::from_secs(1));
     code
+}
+
+/// Checks the files of `flotillactl config`.
+fn check_directory(directory: &Path) -> ExitCode {
+    let files = match flotilla_client::config_files::read_directory(directory) {
+        Ok(files) => files,
+        Err(error) => return failed(&error.into()),
+    };
+    match crate::config_files::read(&files) {
+        Ok(declared) => print(&format!("the policy and {} are valid\n", count(declared.teams() as u64, "team"))),
+        Err(mistakes) => {
+            for mistake in mistakes {
+                eprintln!("{}", visible(&directory.join(mistake.to_string()).to_string_lossy()));
+            }
+            ExitCode::from(MISTAKES)
+        }
+    }
 }
 
 fn failed(error: &anyhow::Error) -> ExitCode {

@@ -78,6 +78,7 @@ pub(crate) async fn answer(
         _ => return Err(OTHER_METHOD),
     };
     http_server.rename(&mut asked);
+    asked.extend(pulls_of_new_names(http_server, &asked));
     let policy = http_server.access().policy();
     let access = granted(&asked, &policy, &caller);
     let proof = http_server.access().proof(&caller, &policy, &access);
@@ -93,6 +94,13 @@ pub(crate) async fn answer(
     let own::Issued { token, expires_in } = &issued;
     let body = Answer { token, access_token: token, expires_in: expires_in.as_secs(), refresh_token };
     Ok(headers::json(serde_json::to_vec(&body).unwrap_or_default()))
+}
+
+/// A pull of a former name needs the permission for the new one.
+fn pulls_of_new_names(http_server: &HttpServer, asked: &[Resource]) -> Vec<Resource> {
+    let pulls = asked.iter().filter(|it| it.kind == "repository" && it.actions.iter().any(|action| action == "pull"));
+    let renamed = pulls.filter_map(|resource| http_server.registry().renamed(&resource.name.parse().ok()?));
+    renamed.map(|name| Resource::repository(&name, &["pull"])).collect()
 }
 
 /// True if there are scopes, and all are pulls that need no login. `docker login` asks for none.

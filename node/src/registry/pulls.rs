@@ -1,12 +1,12 @@
 //! The last pull of each manifest. A node remembers the pulls of a few seconds, and records only those that retention or the
 //! eviction of cached images must know, so few pulls cause a log entry. The numbers of pulls go with those entries, or
-//! else are written every few minutes.
+//! else are written every few minutes. The account behind a download is recorded at most once an hour for each manifest.
 
 use super::{Manifest, Registry};
 use crate::auth::{Caller, Grant, Policy, Pull};
-use flotilla_metadata::{Error, state::holds::platform_step_ms};
+use flotilla_metadata::{Error, clock, state::holds::platform_step_ms};
 use flotilla_proto::{
-    metadata::WORK_MAX,
+    metadata::{CONFIGURATION_LEVEL, HOUR_MS, WORK_MAX},
     oci::{Digest, RepositoryName},
     wire::metadata as wire,
 };
@@ -27,6 +27,12 @@ const SHARE: u64 = 16;
 
 /// Longest time for which a number of pulls waits for a log entry.
 const COUNT_INTERVAL: Duration = Duration::from_secs(300);
+
+/// An account's further downloads of a manifest are not recorded for this long, in milliseconds.
+const PULLER_STEP_MS: u64 = HOUR_MS;
+
+/// The wall time of the last download, by repository, manifest and account.
+type Downloads = HashMap<(RepositoryName, Digest, String), u64>;
 
 /// A client that asks for a manifest.
 pub(crate) struct Puller<'a> {
@@ -78,6 +84,7 @@ impl Counts {
 pub(crate) struct PullTracker {
     noted: Mutex<HashSet<(RepositoryName, Digest)>>,
     counts: Counts,
+    downloads: Mutex<Downloads>,
 }
 
 impl PullTracker {
@@ -107,25 +114,40 @@ impl PullTracker {
         }
     }
 
+    /// Remembers who has got the content of a manifest, also if that does not count as a use.
+    pub(crate) fn note_download(&self, grant: &Grant<Pull>, digest: Digest, caller: &Caller) {
+        let download = (grant.repository().clone(), digest, caller.name().unwrap_or_default().to_owned());
+        let now = clock::wall_ms();
+        let mut downloads = self.downloads.lock();
+        if downloads.len() < NOTED_MAX {
+            downloads.insert(download, now);
+        }
+    }
+
     /// Records the remembered pulls, and returns the number of changed manifests. After an error, they are still remembered.
     /// `cached_ttl` is the time for which cached images stay, if no size limits that.
     pub(crate) async fn record(&self, registry: &Registry, cached_ttl: Option<Duration>) -> Result<u64, Error> {
         let noted = take(&mut *self.noted.lock());
+        let downloads = take(&mut *self.downloads.lock());
         let record = async {
+            let pullers = if downloads.is_empty() { Vec::new() } else { new_pullers(registry, &downloads)? };
             let outdated = if noted.is_empty() { Vec::new() } else { outdated(registry, &noted, cached_ttl)? };
             // A write that fails may still be applied, so its numbers are dropped. Otherwise they could count twice.
             let pulls = if registry.is_degraded() {
                 Vec::new()
             } else {
-                self.counts.take(!outdated.is_empty() || registry.lifecycle().draining().is_cancelled())
+                self.counts
+                    .take(!outdated.is_empty() || !pullers.is_empty() || registry.lifecycle().draining().is_cancelled())
             };
             let mut manifests = outdated.into_iter();
             let mut pulls = pulls.into_iter();
+            let mut pullers = pullers.into_iter();
             let mut count = 0;
-            while manifests.len() + pulls.len() > 0 {
+            while manifests.len() + pulls.len() + pullers.len() > 0 {
                 let change = wire::UseManifests {
                     manifests: manifests.by_ref().take(WORK_MAX).collect(),
                     pulls: pulls.by_ref().take(WORK_MAX).collect(),
+                    pullers: pullers.by_ref().take(WORK_MAX).collect(),
                 };
                 count += registry.metadata().change(change).await?.count;
             }
@@ -136,9 +158,35 @@ impl PullTracker {
             let mut newer = self.noted.lock();
             let room = NOTED_MAX.saturating_sub(newer.len());
             newer.extend(noted.into_iter().take(room));
+
+            let mut newer = self.downloads.lock();
+            let room = NOTED_MAX.saturating_sub(newer.len());
+            for (download, at_wall) in downloads.into_iter().take(room) {
+                newer.entry(download).or_insert(at_wall);
+            }
         }
         recorded
     }
+}
+
+/// The downloads of which the state has no recent record.
+fn new_pullers(registry: &Registry, downloads: &Downloads) -> Result<Vec<wire::PullBy>, Error> {
+    let view = registry.metadata().view()?;
+    if view.cluster()?.feature_level < CONFIGURATION_LEVEL {
+        return Ok(Vec::new());
+    }
+
+    let mut pullers = Vec::new();
+    for ((name, digest, account), at_wall) in downloads {
+        let name = view.renamed(name.as_str())?.unwrap_or_else(|| name.clone());
+        let Some(id) = view.repository(&name)?.map(|repository| repository.id) else { continue };
+        if view.last_pull_by(id, digest, account)?.is_none_or(|recorded| *at_wall >= recorded + PULLER_STEP_MS) {
+            let manifest =
+                wire::LinkId { repository_id: id.as_bytes().to_vec().into(), digest: digest.to_bytes().into() };
+            pullers.push(wire::PullBy { manifest: Some(manifest), account: account.clone(), at_wall: *at_wall });
+        }
+    }
+    Ok(pullers)
 }
 
 /// The pulled manifests whose record is too old. The cached children of a cached index count as pulled, too, because clients

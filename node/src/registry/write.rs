@@ -21,6 +21,12 @@ impl Registry {
     /// Fails if the configuration forbids the changes for which `grant` was given. Operators and the cache are exempt. Every
     /// operation checks this; call it earlier to refuse a request before its body is read.
     pub(crate) fn check_write<K: Kind>(&self, grant: &Grant<K>) -> Result<(), Error> {
+        // A new repository under the old name would hide the renamed one from those who still pull it there.
+        if K::RIGHT == Right::Push
+            && let Some(present) = self.renamed(grant.repository())
+        {
+            return Err(Error::Forbidden(format!("{} was renamed to {present}: push there", grant.repository())));
+        }
         if K::RIGHT == Right::Pull || !grant.is_for_client() {
             return Ok(());
         }
@@ -32,6 +38,11 @@ impl Registry {
             return Err(Error::DeletesDisabled);
         }
         Ok(())
+    }
+
+    /// The present name of a repository, if pulls of `name` are forwarded to it. Reads the local state without a barrier.
+    pub(crate) fn renamed(&self, name: &RepositoryName) -> Option<RepositoryName> {
+        self.0.metadata.view().ok()?.renamed(name.as_str()).ok()?
     }
 
     /// Fails if the repository belongs to an upstream. Callers without a permission may learn that.

@@ -14,6 +14,7 @@ use flotilla_metadata::{
     query::{Order, Repository, RepositoryId},
     state::holds::Hold,
 };
+use flotilla_proto::oci::RepositoryName;
 use flotilla_proto::{
     admin::{
         namespaces::namespace_of,
@@ -116,6 +117,22 @@ impl Rules {
                 .map(|number| format!("retention {} matches no existing tag", self.retention_origin(*number)).into()),
         );
         Ok((Some(removals), warnings))
+    }
+
+    /// The tags and untagged images of a repository that the rules remove, each with true if that is due now.
+    pub(crate) fn removals_in(&self, view: &View, name: &RepositoryName) -> Result<BTreeMap<String, bool>, Error> {
+        let Some(repository) = view.repository(name)? else { return Ok(BTreeMap::new()) };
+        let mono = view.mono()?;
+        let decisions = self.all_fates(view, (name.as_str(), &repository))?.into_iter();
+        let removal = |decision: RetentionDecision| {
+            let image = if decision.is_untagged() {
+                format!("@{}", decision.digest)
+            } else {
+                format!(":{}", decision.tag.name)
+            };
+            (image, decision.is_due(mono))
+        };
+        Ok(decisions.filter(RetentionDecision::is_outranked).map(removal).collect())
     }
 
     /// The warning if the rules would match images in this repository, but predate [`Rules::retention_matches_digest_tags`].

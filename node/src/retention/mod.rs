@@ -175,9 +175,9 @@ impl Rules {
         rules.immutable.extend(immutable);
         rules.retention.extend(retention);
 
-        // A quota from the policy or from an admin replaces the default. One from the owners can only lower it.
+        // The `quota` that an admin gives a namespace replaces that of the policy. The owners can only lower it.
         let assigned = document.assignment.map(|assignment| assignment.quota_bytes).filter(|bytes| *bytes > 0);
-        let chosen = assigned.into_iter().chain(self.quotas.get(namespace).copied()).min();
+        let chosen = assigned.or(self.quotas.get(namespace).copied());
         if let Some(bytes) = chosen.or(self.default_quota) {
             rules.quotas.insert(namespace.to_owned(), bytes);
         }

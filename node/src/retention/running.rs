@@ -316,6 +316,7 @@ impl<'a> RunningImages<'a> {
         let cached = |name: &str| self.registry.settings().upstreams.as_ref()?.cached_as(&name.parse().ok()?);
         let path = path_of(written);
         let mut names = Vec::from_iter(cached(path).or_else(|| path.parse().ok()));
+        names.extend(view.renamed(path)?);
         // Engines that use the cache as a mirror name the upstream, and docker leaves out its own.
         if path == written {
             let full = if path.contains('/') { path.to_owned() } else { format!("library/{path}") };

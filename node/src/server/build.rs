@@ -56,7 +56,7 @@ impl Node {
             lifecycle: lifecycle.clone(),
             supervisor: supervisor.group(),
         };
-        let remotes = opener.open(config.clone(), None)?;
+        let remotes = opener.open(config.clone(), None, super::remotes::Passwords::Newest)?;
 
         let admission = opened.admission.clone();
         raft.serve_load(admission.clone());

@@ -246,6 +246,7 @@ impl Node {
                 cluster_id = &mut establish => (cluster_id?, false),
                 cluster_id = self.can_serve_pulls() => (cluster_id, true),
             };
+            self.add_stored_remotes(&running.admin).await;
             running.accepting = Some(self.accept(opened, cluster_id, running.admin.clone())?);
             if is_early {
                 self.say(Readiness::Degraded);
@@ -265,7 +266,7 @@ impl Node {
             Dispatcher::new(self.raft.clone(), self.access.clone(), self.webhook_notifier()?),
             Dispatcher::INTERVAL,
         );
-        self.run_remotes(settings_of_events);
+        self.run_remotes();
         if let Some(archiver) = &running.archiver {
             backup::run(archiver, &mut running.services, &self.supervisor);
         }

@@ -6,6 +6,7 @@ use crate::{
     admin::{Admin, purge::with_purge_answers},
     proxy::{self, Proxy},
     registry::{Registry, workers::pulls::LastPulls},
+    remotes::{self, RemoteProblem},
     replication::{CacheUse, Replication},
     webhooks::{self, Pulls, Webhooks, settings::EventSettings},
 };
@@ -19,6 +20,7 @@ use flotilla_base::{
     },
 };
 use flotilla_client::text::FILE_BYTES_MAX;
+use flotilla_metadata::MetadataStore as _;
 use flotilla_raft::RaftStore;
 use prometheus_client::registry::Registry as MetricsRegistry;
 use std::{path::PathBuf, sync::Arc};
@@ -26,7 +28,12 @@ use tracing::info;
 
 /// The parts of one configuration. Those that did not change are shared with the configuration before.
 pub(super) struct Remotes {
+    /// The configuration of the file.
+    pub(super) file: Config,
+    /// The same with the upstreams and replication rules of the state.
     pub(super) config: Config,
+    /// Of those in the state.
+    pub(super) problems: Vec<RemoteProblem>,
     proxy: Arc<Part<Option<Proxy>>>,
     replication: Arc<Part<Replication>>,
     webhooks: Arc<Part<Option<Webhooks>>>,
@@ -39,6 +46,13 @@ struct Part<T> {
     workers: Supervisor,
 }
 
+/// The passwords for a part whose settings have not changed.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Passwords {
+    Newest,
+    Present,
+}
+
 /// Opens the parts.
 pub(super) struct Opener {
     pub(super) raft: Arc<RaftStore>,
@@ -48,15 +62,24 @@ pub(super) struct Opener {
 }
 
 impl Opener {
-    /// Reads the password files, and starts no worker yet. Blocks.
-    pub(super) fn open(&self, config: Config, earlier: Option<&Remotes>) -> anyhow::Result<Remotes> {
+    /// Reads the password files, and starts no worker yet. The first call, at the start, does not read the state. Blocks.
+    pub(super) fn open(
+        &self,
+        file: Config,
+        earlier: Option<&Remotes>,
+        passwords: Passwords,
+    ) -> anyhow::Result<Remotes> {
         let Self { raft, registry, lifecycle, .. } = self;
+        let (config, problems) = match earlier {
+            Some(_) => remotes::merge(&file, &raft.view()?)?,
+            None => (file.clone(), Vec::new()),
+        };
         let same = earlier.filter(|earlier| earlier.config.proxy == config.proxy);
-        let proxy = self.part(same.map(|same| &same.proxy), &upstream_files(&config), |metrics| {
+        let proxy = self.part(same.map(|same| &same.proxy), &upstream_files(&config), passwords, |metrics| {
             proxy::open(&config, raft, registry, lifecycle, metrics)
         })?;
         let same = earlier.filter(|earlier| earlier.config.replication == config.replication);
-        let replication = self.part(same.map(|same| &same.replication), &rule_files(&config), |_| {
+        let replication = self.part(same.map(|same| &same.replication), &rule_files(&config), passwords, |_| {
             let raft = raft.clone();
             Replication::open(&config, registry, Arc::new(move || raft.is_leader()))
         })?;
@@ -64,10 +87,10 @@ impl Opener {
         let same = earlier.filter(|earlier| {
             earlier.config.notifications == config.notifications && earlier.config.events == config.events
         });
-        let webhooks = self.part(same.map(|same| &same.webhooks), &[], |metrics| {
+        let webhooks = self.part(same.map(|same| &same.webhooks), &[], passwords, |metrics| {
             webhooks::open(&config, raft, metrics, earlier.and_then(|earlier| earlier.webhooks.value.as_ref()))
         })?;
-        Ok(Remotes { config, proxy, replication, webhooks })
+        Ok(Remotes { file, config, problems, proxy, replication, webhooks })
     }
 
     /// Keeps the part with the `same` settings, unless one of its password files has changed.
@@ -75,11 +98,12 @@ impl Opener {
         &self,
         same: Option<&Arc<Part<T>>>,
         password_files: &[PathBuf],
+        wanted: Passwords,
         open: impl FnOnce(&mut MetricsRegistry) -> anyhow::Result<T>,
     ) -> anyhow::Result<Arc<Part<T>>> {
         let contents = Contents::read(password_files, FILE_BYTES_MAX);
         let passwords = contents.fingerprint();
-        if let Some(same) = same.filter(|same| same.passwords == passwords) {
+        if let Some(same) = same.filter(|same| same.passwords == passwords || wanted == Passwords::Present) {
             return Ok(same.clone());
         }
         // A script that fails to fetch a new password leaves an empty file.
@@ -137,6 +161,7 @@ impl Node {
         self.raft.serve_transfers(with_purge_answers(self.registry.clone(), self.fleet.clone(), of_proxy));
         self.raft.set_fingerprints(remotes.config.fingerprints.clone());
         admin.set_proxy(remotes.proxy().cloned());
+        admin.set_node_config(remotes.file.clone());
         *self.remotes.write() = remotes;
     }
 
@@ -158,10 +183,10 @@ impl Node {
     }
 
     /// Starts the other workers of all parts.
-    pub(super) fn run_remotes(&self, settings_of_events: Replicated<EventSettings>) {
+    pub(super) fn run_remotes(&self) {
         let remotes = self.remotes();
         self.run_proxy(&remotes.proxy);
-        run_webhooks(&remotes.webhooks, settings_of_events);
+        run_webhooks(&remotes.webhooks, Replicated::new(self.raft.clone(), EventSettings::of(&remotes.config)));
         remotes.replication.value.run(&remotes.replication.workers);
     }
 

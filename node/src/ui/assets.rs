@@ -30,7 +30,7 @@ pub(crate) static ALL: LazyLock<[Asset; 3]> = LazyLock::new(|| {
 /// Description of `/api/v1`, without the permissions of its operations.
 pub(crate) fn openapi() -> serde_json::Value {
     let [mut document, operations]: [serde_json::Value; 2] =
-        [include_str!("openapi.yaml"), include_str!("operations.yaml")]
+        [include_str!("openapi/routes.yaml"), include_str!("openapi/operations.yaml")]
             .map(|text| serde_yaml_ng::from_str(text).expect("tests read it, too"));
     for part in ["/paths", "/components/schemas"] {
         if let Some((all, more)) = document

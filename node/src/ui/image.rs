@@ -8,13 +8,18 @@ use super::{
 };
 use crate::{browse::Document, trust::report::is_link};
 use flotilla_client::text::visible;
-use flotilla_proto::browse::{Config, Content, Image, Model};
-
+use flotilla_proto::{
+    admin::pullers::Pullers,
+    browse::{Config, Content, Image, Model},
+};
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
-/// The whole page.
-pub(crate) fn page(frame: &Frame, image: &Image) -> Markup {
+/// Number of accounts that the page names.
+const PULLERS_MAX: usize = 20;
+
+/// The whole page. Only owners and admins get `pullers`.
+pub(crate) fn page(frame: &Frame, image: &Image, pullers: Option<&Pullers>) -> Markup {
     let (name, shown) = (&image.repository, image.content.as_ref());
     let (label, suffix) = (label(image.tag.as_deref(), &image.digest), suffix(image.tag.as_deref(), &image.digest));
     let (page, kind) = (format!("{name}{suffix}"), shown.map_or("image", |shown| &shown.kind));
@@ -74,6 +79,7 @@ pub(crate) fn page(frame: &Frame, image: &Image) -> Markup {
             div.stack {
                 @if let Some(known) = &image.trust { (trust::rulings(known, platform)) }
                 (holders(frame, image))
+                @if let Some(pullers) = pullers { (pulled_by(pullers)) }
                 (history(frame, image))
                 (attached(frame, image))
                 section.card { h2 { "Details" } dl {
@@ -203,6 +209,17 @@ fn pairs(title: &str, pairs: &BTreeMap<String, String>) -> Markup {
                 dd { @if is_link(value) { a href=(value) rel="noreferrer nofollow" { (value) } } @else { (value) } }
             } } }
         }
+    }
+}
+
+fn pulled_by(Pullers { pullers, count: all, .. }: &Pullers) -> Markup {
+    let hidden = all.saturating_sub(PULLERS_MAX as u64);
+    html! {
+        section.card { h2 { "Pulled by" } ul.plain {
+            @for puller in pullers.iter().take(PULLERS_MAX) { li { span { b { (puller.account) } " " (ago(puller.at)) } } }
+            @if hidden > 0 { li { span { (count(hidden, "more account")) ": see " code { "flotillactl pullers" } } } }
+            @if pullers.is_empty() { li.soft { "No pull was recorded in the last 90 days." } }
+        } }
     }
 }
 

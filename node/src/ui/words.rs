@@ -61,6 +61,15 @@ pub(super) fn until(time: Time) -> Markup {
     html! { span title=(clock::rfc3339(time.0)) { (duration(time.0.saturating_sub(clock::wall_ms()))) } }
 }
 
+/// The notice on a page whose settings `flotillactl config apply` manages from the files at `source`.
+pub(super) fn managed_notice(source: Option<&str>) -> Markup {
+    html! {
+        @if let Some(source) = source {
+            p.note.warn { "These settings are managed in " b { (source) } ". Change them there: the next apply discards changes made here." }
+        }
+    }
+}
+
 /// The last recorded pull.
 pub(super) fn pull(time: Option<Time>) -> Markup {
     time.map_or_else(|| html! { span.soft { "none recorded" } }, ago)

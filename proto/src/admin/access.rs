@@ -33,6 +33,9 @@ pub struct Policy {
     pub applied: Option<Time>,
     /// The document.
     pub text: String,
+    /// Set if `flotillactl config apply` manages it: the place of its file. The next apply discards other changes.
+    #[serde(default)]
+    pub managed_in: Option<String>,
 }
 
 /// Asks what a document would change.
@@ -136,11 +139,11 @@ pub struct Verdict {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CreateRobot {
-    /// Its name.
+    /// Its name. An admin gives it to a team with a name like `pay/ci`.
     pub name: String,
     /// Its rights, like `pay/**:pull,push`.
     pub allow: Vec<String>,
-    /// Life of its secret, like `30d`, or `never`; [`LIFE`] by default.
+    /// Life of its secret, like `30d`, or `never`; `90d` by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub life: Option<String>,
 }
@@ -189,7 +192,7 @@ impl ImportRobot {
 pub struct RotateRobot {
     /// Its name.
     pub name: String,
-    /// Time for which the present secret still works; [`OVERLAP`] by default.
+    /// Time for which the present secret still works; `1d` by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overlap: Option<String>,
     /// Life of the new secret; by default, that of the present one.

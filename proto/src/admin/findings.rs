@@ -67,7 +67,7 @@ impl Grouping {
 
 /// One page of a search. Its totals and its coverage are those of the whole search.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Affected"))]
 pub struct Ranking {
     /// The rows of a search by image.
     pub images: Vec<Case>,
@@ -89,7 +89,7 @@ pub struct Ranking {
 
 /// A vulnerability or a package, with the images that have it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Group"))]
 pub struct FindingGroup {
     /// The id or the package.
     pub name: String,
@@ -103,7 +103,7 @@ pub struct FindingGroup {
 
 /// The extent of a search. An empty result says nothing about the images that it could not search.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Searched"))]
 pub struct SearchCoverage {
     /// Images with a scan result.
     pub scanned: u64,

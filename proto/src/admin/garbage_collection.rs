@@ -85,7 +85,7 @@ pub struct Delays {
 
 /// A queue of garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "CollectionQueue"))]
 pub struct Queue {
     /// Name of the queue.
     pub name: String,

@@ -42,6 +42,8 @@ pub struct GetNamespace {
 pub struct Settings {
     /// Name of the namespace.
     pub namespace: String,
+    /// False if it has no settings, repositories, robots or webhooks. Null from a node of release 0.4.0.
+    pub exists: Option<bool>,
     /// Number of changes of its document.
     pub version: u64,
     /// Time of the last one.
@@ -63,6 +65,9 @@ pub struct Settings {
     pub owners: Vec<String>,
     /// If it is suspended, an explanation of that.
     pub suspension: Option<String>,
+    /// Set if `flotillactl config apply` manages it: the place of its file. The next apply discards other changes.
+    #[serde(default)]
+    pub managed_in: Option<String>,
 }
 
 /// The key `owners` of the policy.

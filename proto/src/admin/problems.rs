@@ -86,7 +86,7 @@ pub enum Remedy {
 
 /// Urgency of a problem. The most urgent one sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ProblemSeverity"))]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Clients are refused, or data or access is at risk.

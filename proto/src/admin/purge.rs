@@ -163,7 +163,7 @@ pub struct KeptManifest {
 
 /// Purged content that still exists somewhere.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "PurgeRemainder"))]
 pub struct Remainder {
     /// The kind of place.
     pub place: Place,

@@ -22,7 +22,7 @@ pub struct SteerReplication {
 
 /// An order to a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ReplicationOrder"))]
 #[serde(rename_all = "lowercase")]
 pub enum Order {
     /// Copy nothing.
@@ -119,7 +119,7 @@ pub struct ListDifferences {
 
 /// The pairing of this site with another one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SiteRole"))]
 pub struct Site {
     /// The name of the rule. For a rule of the other site, `@` and the id of that site follow.
     pub id: String,
@@ -152,7 +152,7 @@ pub struct Replication {
 
 /// State of a rule.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ReplicationRule"))]
 pub struct Rule {
     /// Its name.
     pub name: String,
@@ -187,7 +187,7 @@ pub struct Rule {
 
 /// A tag, a manifest or a repository that is not as at the source.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ReplicationItem"))]
 pub struct Item {
     /// Its name in this registry.
     pub name: String,

@@ -9,6 +9,7 @@ use super::accounts::{self, BlockAccount, ListAccess, ListAccounts, ReleaseName,
 use super::addresses::{Addresses, GetAddresses};
 use super::adoption::{Adoption, CommitAdoption, GetAdoption, ResolveAdoption, RunAdoption};
 use super::certificate::RetryCertificate;
+use super::configuration::{self, ApplyConfiguration, ExportConfiguration, PlanConfiguration};
 use super::findings::{Ranking, SearchFindings};
 use super::load::{GetLoad, Load};
 use super::namespaces::{
@@ -18,7 +19,10 @@ use super::namespaces::{
 use super::overview::{self, DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers};
 use super::own_access::{GetOwnAccess, OwnAccess};
 use super::ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace};
+use super::pullers::{ListPullers, Pullers};
 use super::purge::{EmptyTrash, Purge, PurgeImage, PurgeSecondStore};
+use super::remotes::{DeleteRemote, ListRemotes, Remote, SetRemote};
+use super::renames::{RenameNamespace, RenameRepository};
 use super::replication::{
     self, ConfirmSite, GetReplication, ListDifferences, PlanTakeover, Replication, SteerReplication, SteerSite,
 };
@@ -26,7 +30,7 @@ use super::repositories::{self, GetChart, GetDescription, PlanTag, SetDescriptio
 use super::retention::{
     self, GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
 };
-use super::running::{ForgetSource, ListSources, Source};
+use super::running::{ForgetSource, ListRunningImages, ListSources, Source};
 use super::storage::{GetStorage, Storage};
 use super::stores::{self, GetStores, ListBrokenImages, ReplaceStore, SwitchStore};
 use super::users::{AddUser, ImportUsers, ImportedUsers, ListUsers, RemoveUser, ResetPassword, User, UserCredentials};
@@ -51,123 +55,163 @@ pub trait Request: Into<AdminRequest> {
     type Answer: Serialize + DeserializeOwned;
 }
 
-/// The table of all requests, which it passes to the macro `$declare`. A row has the request and its response. The public port
-/// lacks the requests that are `operators_only`.
+/// The table of all requests, which it passes to the macro `$declare`. The rows are grouped by subject, and each has the
+/// request and its response. The public port lacks the requests that are `operators_only`.
 #[macro_export]
 macro_rules! with_admin_requests {
     ($declare:ident) => {
         $declare! {
-            GetStatus => Status;
-            Collect => Collected, operators_only;
-            GetCollection => Collection;
-            SetCollection => Collection;
-            Explain => Why;
-            GetTrash => Deleted;
-            Undelete => Undeleted;
-            DeleteRepository => ();
-            Verify => Verification, operators_only;
-            GetVerification => Verification, operators_only;
-            RemoveNode => Membership, operators_only;
-            ReplaceNode => Membership, operators_only;
-            PromoteNode => Membership, operators_only;
-            TransferLeader => Membership, operators_only;
-            SetVoters => Membership, operators_only;
-            UpgradeCluster => Upgrade, operators_only;
-            GetBackup => Backup, operators_only;
-            GetProxy => CacheStatus;
-            PurgeProxy => Purged;
-            GetEvents => Events;
-            GetAuditMarks => Vec<AuditMark>;
-            TakeStore => Decided, operators_only;
-            YieldStore => Decided, operators_only;
-            ListRepositories => Repositories;
-            ListImages => Images;
-            Inspect => Image;
-            DeleteImage => ();
-            GetPolicy => access::Policy;
-            PlanPolicy => access::Plan;
-            ApplyPolicy => access::Plan;
-            CheckAccess => access::Verdict;
-            TestAccess => access::Trial;
-            CreateRobot => access::Credentials;
-            RotateRobot => access::Credentials;
-            DeleteRobot => ();
-            ListRobots => access::Robots;
-            ListLogins => access::Logins;
-            EndLogins => access::Logins;
-            ListAccounts => accounts::Accounts;
-            ShowAccount => accounts::Details;
-            BlockAccount => accounts::Details;
-            UnblockAccount => accounts::Details;
-            ReleaseName => u64;
-            ListAccess => accounts::AccessList;
-            Rollback => ();
-            GetRetention => retention::Retention;
-            UndoRun => retention::Undone;
-            GetUsage => retention::Usage;
-            PurgeRepository => ();
-            UndeleteRepository => ();
-            ListDeletedRepositories => Vec<retention::DeletedRepository>;
-            ListSources => Vec<Source>;
-            ForgetSource => ();
-            GetAdoption => Adoption, operators_only;
-            RunAdoption => Adoption, operators_only;
-            CommitAdoption => Adoption, operators_only;
-            ResolveAdoption => Adoption, operators_only;
-            GetReplication => Replication;
-            SteerReplication => Replication;
-            AcceptTag => String;
-            GetWorkers => Workers, operators_only;
-            GetLoad => Load, operators_only;
-            GetAddresses => Addresses, operators_only;
-            GetCaller => String;
-            ListNamespaces => Vec<String>;
-            GetNamespace => namespaces::Settings;
-            PlanNamespace => access::Plan;
-            ApplyNamespace => access::Plan;
-            GetActivity => namespaces::Activity;
-            ListWebhooks => Vec<namespaces::Webhook>;
-            AddWebhook => ();
-            ConfirmWebhook => ();
-            DeleteWebhook => ();
-            TestWebhook => namespaces::Delivery;
-            TagImage => String;
-            GetDescription => repositories::Description;
-            SetDescription => ();
-            SteerSite => replication::Site;
-            ListDifferences => Vec<replication::Item>;
-            ConfirmSite => replication::Site;
-            PlanTakeover => replication::TakeoverPlan;
-            GetChart => repositories::Chart;
-            RetryCertificate => Decided, operators_only;
-            GetStores => stores::Stores, operators_only;
-            SwitchStore => stores::StoreChange, operators_only;
-            ReplaceStore => stores::StoreChange, operators_only;
-            ListBrokenImages => stores::BrokenImages;
-            CreateNamespace => NamespaceChange;
-            TransferNamespace => NamespaceChange;
-            DeleteNamespace => NamespaceChange;
-            SetNamespaceQuota => NamespaceChange;
-            SearchFindings => Ranking;
-            GetOwnAccess => OwnAccess;
-            PlanTag => ImageState;
-            GetOverview => overview::Overview;
-            DescribeNamespaces => overview::NamespaceTable;
-            ListMembers => accounts::AccessList;
-            GetPolicyHistory => Vec<overview::PolicyVersion>;
-            ImportRobot => bool;
-            GetStorage => Storage;
-            CheckPatterns => Vec<String>;
-            PurgeImage => Purge;
-            EmptyTrash => Purge;
-            PurgeSecondStore => Purge, operators_only;
-            ListUsers => Vec<User>;
-            AddUser => UserCredentials;
-            ResetPassword => UserCredentials;
-            RemoveUser => accounts::Details;
-            ImportUsers => ImportedUsers;
-            EditRobot => access::Robot;
-            ListExpiringRobots => Vec<String>;
+            accounts {
+                ListLogins => access::Logins;
+                EndLogins => access::Logins;
+                ListAccounts => accounts::Accounts;
+                ShowAccount => accounts::Details;
+                BlockAccount => accounts::Details;
+                UnblockAccount => accounts::Details;
+                ReleaseName => u64;
+                ListUsers => Vec<User>;
+                AddUser => UserCredentials;
+                ResetPassword => UserCredentials;
+                RemoveUser => accounts::Details;
+                ImportUsers => ImportedUsers;
+            }
+            adoption {
+                GetAdoption => Adoption, operators_only;
+                RunAdoption => Adoption, operators_only;
+                CommitAdoption => Adoption, operators_only;
+                ResolveAdoption => Adoption, operators_only;
+            }
+            cache {
+                GetProxy => CacheStatus;
+                PurgeProxy => Purged;
+                AcceptTag => String;
+            }
+            cluster {
+                GetStatus => Status;
+                RemoveNode => Membership, operators_only;
+                ReplaceNode => Membership, operators_only;
+                PromoteNode => Membership, operators_only;
+                TransferLeader => Membership, operators_only;
+                SetVoters => Membership, operators_only;
+                UpgradeCluster => Upgrade, operators_only;
+                GetWorkers => Workers, operators_only;
+                GetLoad => Load, operators_only;
+                GetAddresses => Addresses, operators_only;
+                RetryCertificate => Decided, operators_only;
+                GetOverview => overview::Overview;
+            }
+            configuration {
+                ExportConfiguration => configuration::Files;
+                PlanConfiguration => configuration::ConfigurationPlan;
+                ApplyConfiguration => configuration::AppliedConfiguration;
+                ListRemotes => Vec<Remote>;
+                SetRemote => ();
+                DeleteRemote => ();
+            }
+            events {
+                GetEvents => Events;
+                GetAuditMarks => Vec<AuditMark>;
+            }
+            images {
+                Explain => Why;
+                GetTrash => Deleted;
+                Undelete => Undeleted;
+                DeleteRepository => ();
+                ListRepositories => Repositories;
+                ListImages => Images;
+                Inspect => Image;
+                DeleteImage => ();
+                Rollback => ();
+                PurgeRepository => ();
+                UndeleteRepository => ();
+                ListDeletedRepositories => Vec<retention::DeletedRepository>;
+                TagImage => String;
+                GetDescription => repositories::Description;
+                SetDescription => ();
+                GetChart => repositories::Chart;
+                PlanTag => ImageState;
+                PurgeImage => Purge;
+                EmptyTrash => Purge;
+                PurgeSecondStore => Purge, operators_only;
+                RenameRepository => NamespaceChange;
+                ListPullers => Pullers;
+            }
+            namespaces {
+                ListNamespaces => Vec<String>;
+                GetNamespace => namespaces::Settings;
+                PlanNamespace => access::Plan;
+                ApplyNamespace => access::Plan;
+                GetActivity => namespaces::Activity;
+                CreateNamespace => NamespaceChange;
+                TransferNamespace => NamespaceChange;
+                DeleteNamespace => NamespaceChange;
+                SetNamespaceQuota => NamespaceChange;
+                DescribeNamespaces => overview::NamespaceTable;
+                ListMembers => accounts::AccessList;
+                RenameNamespace => NamespaceChange;
+            }
+            policy {
+                GetPolicy => access::Policy;
+                PlanPolicy => access::Plan;
+                ApplyPolicy => access::Plan;
+                CheckAccess => access::Verdict;
+                TestAccess => access::Trial;
+                ListAccess => accounts::AccessList;
+                GetCaller => String;
+                GetOwnAccess => OwnAccess;
+                GetPolicyHistory => Vec<overview::PolicyVersion>;
+            }
+            replication {
+                GetReplication => Replication;
+                SteerReplication => Replication;
+                SteerSite => replication::Site;
+                ListDifferences => Vec<replication::Item>;
+                ConfirmSite => replication::Site;
+                PlanTakeover => replication::TakeoverPlan;
+            }
+            retention {
+                GetRetention => retention::Retention;
+                UndoRun => retention::Undone;
+                ListSources => Vec<Source>;
+                ForgetSource => ();
+                ListRunningImages => Vec<String>;
+            }
+            robots {
+                CreateRobot => access::Credentials;
+                RotateRobot => access::Credentials;
+                DeleteRobot => ();
+                ListRobots => access::Robots;
+                ImportRobot => bool;
+                CheckPatterns => Vec<String>;
+                EditRobot => access::Robot;
+                ListExpiringRobots => Vec<String>;
+            }
+            storage {
+                Collect => Collected, operators_only;
+                GetCollection => Collection;
+                SetCollection => Collection;
+                Verify => Verification, operators_only;
+                GetVerification => Verification, operators_only;
+                GetBackup => Backup, operators_only;
+                TakeStore => Decided, operators_only;
+                YieldStore => Decided, operators_only;
+                GetUsage => retention::Usage;
+                GetStores => stores::Stores, operators_only;
+                SwitchStore => stores::StoreChange, operators_only;
+                ReplaceStore => stores::StoreChange, operators_only;
+                ListBrokenImages => stores::BrokenImages;
+                GetStorage => Storage;
+            }
+            trust {
+                SearchFindings => Ranking;
+            }
+            webhooks {
+                ListWebhooks => Vec<namespaces::Webhook>;
+                AddWebhook => ();
+                ConfirmWebhook => ();
+                DeleteWebhook => ();
+                TestWebhook => namespaces::Delivery;
+            }
         }
     };
 }
@@ -175,6 +219,14 @@ macro_rules! with_admin_requests {
 macro_rules! declare_requests {
     (@is_public) => { true };
     (@is_public operators_only) => { false };
+    ($($subject:ident { $($request:ident => $answer:ty $(, $port:ident)?;)* })*) => {
+        /// The subject of each request, and the schemas of the request and its response.
+        #[cfg(test)]
+        pub(super) const SCHEMAS: &[super::openapi::Operation] =
+            &[$($(super::openapi::Operation::of::<$request>(stringify!($subject)),)*)*];
+
+        declare_requests!($($($request => $answer $(, $port)?;)*)*);
+    };
     ($($request:ident => $answer:ty $(, $port:ident)?;)*) => {
         /// All requests.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -187,11 +239,6 @@ macro_rules! declare_requests {
             /// Values of `ask` that this version supports.
             pub const NAMES: &[&str] = &[$($request::NAME),*];
         }
-
-        /// The name of each request, whether it is public, and the schemas of the request and its response.
-        #[cfg(test)]
-        pub(super) const SCHEMAS: &[(&str, bool, super::openapi::Schemas)] =
-            &[$(($request::NAME, $request::IS_PUBLIC, super::openapi::schemas::<$request, $answer>)),*];
 
         $(
             impl From<$request> for AdminRequest {
@@ -289,7 +336,7 @@ pub struct Undelete {
 
 /// The wanted page of a list. It has at most 100 items.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Page"))]
 #[serde(default, deny_unknown_fields)]
 pub struct Wanted {
     /// Only names that contain this text.
@@ -329,7 +376,7 @@ pub struct ListImages {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Inspect {
-    /// The image, like `team/app:v1` ([`ImageName`](crate::oci::ImageName)).
+    /// The image, like `team/app:v1`.
     pub image: String,
     /// Digest of the manifest of an index to describe; `None` for its first platform.
     #[serde(default, skip_serializing_if = "Option::is_none")]

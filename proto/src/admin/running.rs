@@ -55,6 +55,15 @@ pub struct Accepted {
 #[serde(deny_unknown_fields)]
 pub struct ListSources {}
 
+/// Asks for the images in the last report of a source, as `name:tag` or `name@digest`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ListRunningImages {
+    /// Name of the source.
+    pub source: String,
+}
+
 /// Removes a source with its report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -56,7 +56,7 @@ pub struct Category {
 
 /// The layers of a namespace or a repository, including those of its trash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "StorageHolder"))]
 #[serde(default)]
 pub struct Holder {
     /// Its name.
@@ -84,7 +84,7 @@ pub struct Comparison {
 
 /// Objects in the store that have the same explanation.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "StorageRemainder"))]
 #[serde(default)]
 pub struct Remainder {
     /// The explanation.

@@ -56,7 +56,7 @@ pub struct Condemned {
 
 /// A repository that contains the digest, or did until recently.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ContentHolder"))]
 pub struct Holder {
     /// Name of the repository.
     pub repository: String,
@@ -146,7 +146,7 @@ pub struct TagHolder {
 
 /// State of a deleted manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TrashState"))]
 pub struct Trash {
     /// Time for which it can be undeleted, in milliseconds; 0: only while garbage collection is not on.
     pub left_ms: u64,

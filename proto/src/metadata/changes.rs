@@ -1,6 +1,6 @@
 //! Commands of the log, one row each. The compiler reports a command without a row, and an outcome that a caller does not handle.
 
-use super::{CONTENT_LEVEL, PURGE_PLANS_LEVEL};
+use super::{CONFIGURATION_LEVEL, CONTENT_LEVEL, PURGE_PLANS_LEVEL};
 use crate::wire::metadata::{self as wire, command, outcome};
 
 /// Properties of a command.
@@ -59,7 +59,7 @@ impl command::Kind {
     pub fn may_revoke(&self) -> bool {
         match self {
             Self::SetPolicy(_) | Self::UpdateRobot(_) | Self::ReleaseNames(_) => true,
-            Self::RevokeLogins(_) | Self::EndLogin(_) => true,
+            Self::RevokeLogins(_) | Self::EndLogin(_) | Self::ChangeTogether(_) => true,
             Self::SetRobot(command) => !command.expected.is_empty(),
             Self::SetUsers(command) => command.changes.iter().any(|change| !change.expected_hash.is_empty()),
             Self::BlockAccount(command) => command.block.is_some(),
@@ -241,6 +241,7 @@ changes! {
     SetWebhook(5, Awaited, AnyNode) => Done;
     RecordDeliveries(5, Later, AnyNode) => Done;
     SetDescription(5, Awaited, AnyNode) => Done;
+    ChangeTogether(CONFIGURATION_LEVEL, Awaited, AnyNode) => Done;
     SetPairing(5, Awaited, AnyNode) => Done;
     ReleaseCopies(5, Later, AnyNode) => Done;
     UpdateStores(5, Later, AnyNode) => Done;

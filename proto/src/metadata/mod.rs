@@ -68,7 +68,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      as their image; changed retention rules also match images whose tag is named after a digest; replication rules remember \
      the tags that they have copied to and from other kinds of registries; local, LDAP and OIDC users have no access without a \
      rule; new secrets of robots also expire while the cluster is down; `flotillactl delete --purge --everywhere` works, and \
-     purges reach the blob caches and the older copies in the second store",
+     purges reach the blob caches and the older copies in the second store; `flotillactl config apply`, renames, \
+     and upstreams and replication rules in the API work; admins can create the robots of teams; pullers are recorded",
 ];
 
 /// The push time of a copy whose source tells none: the first day of the year 9999.
@@ -88,6 +89,15 @@ pub const SAFE_ACCESS_LEVEL: u32 = 8;
 pub const REVOCATION_LEVEL: u32 = 8;
 /// Feature level from which a purge names each manifest, the trash has an index, and the state remembers what was removed.
 pub const PURGE_PLANS_LEVEL: u32 = 8;
+/// Feature level from which several changes can take effect together, the state has upstreams, replication rules and pullers, and
+/// an admin can give a robot to a namespace.
+pub const CONFIGURATION_LEVEL: u32 = 8;
+/// Time for which the state remembers that an account has pulled a manifest, in milliseconds.
+pub const PULLER_HISTORY_MS: u64 = 90 * 24 * HOUR_MS;
+/// Maximum number of such records. Above it, the oldest ones are deleted.
+pub const LAST_PULLS_MAX: u64 = 500_000;
+/// Maximum number of repositories in a namespace that is renamed.
+pub const RENAMED_MAX: usize = 10_000;
 /// The levels of earlier releases, in which all users have full access without rules. A new cluster goes from level 1 straight to
 /// the newest one.
 pub const FULL_ACCESS_LEVELS: std::ops::Range<u32> = 2..SAFE_ACCESS_LEVEL;

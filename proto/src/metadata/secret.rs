@@ -2,7 +2,7 @@
 //! blob store do not contain them.
 
 use crate::wire::metadata::{
-    Acme, AcmeCertificate, AcmeOrder, AddTokenKey, RefreshToken, SetRefreshToken, TokenKey, WebhookTarget,
+    Acme, AcmeCertificate, AcmeOrder, AddTokenKey, RefreshToken, Remote, SetRefreshToken, TokenKey, WebhookTarget,
 };
 use prost::encoding::{WireType, decode_key, decode_varint};
 use std::fmt;
@@ -20,12 +20,16 @@ pub const SECRETS: &[(&str, &[&[u32]])] = &[
             &[1, 3, 113, 3],
             &[1, 3, 118, 4, 3],
             &[1, 3, 118, 4, 4],
+            &[1, 3, 138, 1, 5, 4, 3],
+            &[1, 3, 138, 1, 5, 4, 4],
+            &[1, 3, 138, 1, 6, 4, 3],
         ],
     ),
     ("RefreshToken", &[&[1]]),
     ("TokenKey", &[&[1]]),
     ("AcmeRecord", &[&[2, 3], &[2, 4, 2], &[2, 5, 2]]),
     ("Webhook", &[&[1, 3], &[1, 4]]),
+    ("Remote", &[&[3]]),
 ];
 
 /// Overwrites the secrets of an encoded message with zeros. All other bytes stay the same. Returns false if the message is damaged.
@@ -65,6 +69,15 @@ fn erase(encoded: &mut [u8], path: &[u32]) -> Option<()> {
         at = start + length;
     }
     Some(())
+}
+
+impl fmt::Debug for Remote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Remote")
+            .field("revision", &self.revision)
+            .field("settings", &self.settings)
+            .finish_non_exhaustive()
+    }
 }
 
 impl fmt::Debug for AddTokenKey {

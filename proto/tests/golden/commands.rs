@@ -110,6 +110,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         }),
         Command::UseManifests(wire::UseManifests {
             pulls: Vec::new(),
+            pullers: Vec::new(),
             manifests: vec![wire::LinkId { repository_id: id(2), digest: digest(5) }],
         }),
         Command::EvictManifests(wire::EvictManifests { until_mono: 86_400_000, limit: 1_000 }),
@@ -376,6 +377,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             secret_hash: id(1),
             detail: "soon".to_owned(),
         }),
+        Command::ChangeTogether(wire::ChangeTogether { steps: steps() }),
     ];
     let named = |command: Command| {
         let name = match &command {
@@ -396,6 +398,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::PurgeCached(_) => "purge_cached",
             Command::SetUsers(_) => "set_users",
             Command::UpdateRobot(_) => "update_robot",
+            Command::ChangeTogether(_) => "change_together",
             Command::WarnOfExpiry(_) => "warn_of_expiry",
             Command::ReferenceForeignLayers(_) => "reference_foreign_layers",
             Command::RecordSyncedTags(_) => "record_synced_tags",
@@ -534,4 +537,33 @@ fn commands_keep_their_bytes() {
     let windows = Command::PutManifest(wire::PutManifest { foreign_layers: vec![digest(5)], ..Default::default() });
     batches.push(("with_foreign_layers", wire::Batch { operations: vec![operation(windows)] }));
     check("commands.txt", &batches);
+}
+
+fn steps() -> Vec<wire::ChangeStep> {
+    use wire::change_step::Kind;
+    let remote = wire::Remote { revision: 1, settings: "{}".to_owned(), password: id(1) };
+    let rename = wire::Rename { from: "a".to_owned(), to: "b".to_owned(), forward_ms: 3 };
+    let kinds = [
+        Kind::SetPolicy(wire::SetPolicy::default()),
+        Kind::SetNamespace(wire::SetNamespace::default()),
+        Kind::SetRobot(wire::SetRobot {
+            robot: Some(wire::Robot { of_namespace: true, ..Default::default() }),
+            ..Default::default()
+        }),
+        Kind::UpdateRobot(wire::UpdateRobot::default()),
+        Kind::SetWebhook(wire::SetWebhook::default()),
+        Kind::SetRemote(wire::SetRemote {
+            kind: 1,
+            name: "west".to_owned(),
+            expected_revision: 2,
+            remote: Some(remote),
+        }),
+        Kind::SetManagedSettings(wire::ManagedSettings {
+            source: "Git".to_owned(),
+            namespaces: vec!["pay".to_owned()],
+        }),
+        Kind::RenameRepository(rename.clone()),
+        Kind::RenameNamespace(rename),
+    ];
+    kinds.map(|kind| wire::ChangeStep { kind: Some(kind) }).into()
 }

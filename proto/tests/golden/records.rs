@@ -328,6 +328,11 @@ fn records_of_accounts_and_teams_keep_their_bytes() {
     let team = Some(wire::Team { groups: list("team-pay"), users: list("ann"), repositories: list("pay/**") });
     let receiver = Some(wire::Receiver { name: "ann".to_owned(), account_key: "id/a".to_owned(), at_wall: 3 });
     let secret = Some(wire::RobotSecret { receiver, ..Default::default() });
+    check_record("forward", wire::Forward { to: "pay/".to_owned(), until_mono: 2 });
+    check_record("last_pull", wire::LastPull { at_wall: 1 });
+    check_record("cluster_with_remotes", wire::Cluster { last_pulls: 1, remotes_revision: 2, ..Default::default() });
+    let pull = wire::PullBy { manifest: Some(wire::LinkId::default()), account: "ann".to_owned(), at_wall: 3 };
+    check_record("use_with_pullers", wire::UseManifests { pullers: vec![pull], ..Default::default() });
     check_record("robot_of_team", wire::Robot { team, secret, ..robot() });
 }
 

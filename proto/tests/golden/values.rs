@@ -146,6 +146,7 @@ pub fn robot() -> wire::Robot {
         created_by: "ann".to_owned(),
         used_day: 7,
         team: None,
+        of_namespace: false,
     }
 }
 

@@ -208,7 +208,7 @@ trust: [{repositories: 'prod/**', severity: high}]";
 
     assert!(failure(node, &["tag", "dev/api:rc", "prod/api:v1"]).await.contains("add --yes"));
     let refused = operate(node, "", "TagImage", json!({"from": "dev/api:rc", "to": "prod/api:v1"})).await;
-    assert!(refused.status == 409 && text(&refused).contains("allow_blocked"), "{refused:?}");
+    assert!(refused.status == 428 && text(&refused).contains("allow_blocked"), "{refused:?}");
     get(node, "", "/v2/prod/api/manifests/v1").await.expect(404).unwrap();
 
     node.ask(&["tag", "dev/api:rc", "prod/api:v1", "--yes"]).await;

@@ -157,6 +157,17 @@ async fn every_policy_of_the_manual_is_accepted() {
         for block in read(&page).split("```yaml").skip(1).map(|rest| rest.split_once("```").unwrap().0) {
             let block = block.replace("sha256:…", &format!("sha256:{}", "a".repeat(64)));
             let mut policy: Value = serde_yaml_ng::from_str(&block).unwrap();
+            if policy.get("webhooks").is_some() {
+                let directory = cluster.dir().join("config");
+                fs::create_dir_all(directory.join("teams")).unwrap();
+                fs::write(directory.join("policy.yml"), "rules: []").unwrap();
+                fs::write(directory.join("teams/pay.yml"), &block).unwrap();
+                let mut check = std::process::Command::new(&cluster.nodes[0].program);
+                check.args(["config", "check"]).arg(directory);
+                let answer = flotilla_tests::process::output(&mut check, Duration::from_secs(60)).await.unwrap();
+                assert!(answer.status.success(), "{}: {}", page.display(), String::from_utf8_lossy(&answer.stderr));
+                continue;
+            }
             if keys.iter().all(|key| policy.get(key).is_none()) {
                 continue;
             }

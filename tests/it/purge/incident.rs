@@ -257,7 +257,7 @@ async fn an_admin_cannot_destroy_the_second_copy_at_once_and_a_restore_returns_i
     let mut site = WithAdmin::start("").await;
     let before = site.cluster.nodes[0].status().await.unwrap().applied_index.to_string();
     let image = site.leak.image.clone();
-    assert_eq!(site.ask("PurgeImage", json!({"image": image, "everywhere": true})).await.0, 409);
+    assert_eq!(site.ask("PurgeImage", json!({"image": image, "everywhere": true})).await.0, 400);
 
     for _first_and_repeated in 0..2 {
         let report = site.purge().await;
@@ -374,7 +374,7 @@ async fn nothing_is_purged_if_the_plan_has_changed() {
     site.cluster.nodes[0].ask(&["tag", "team/app:leak", "team/app:stable"]).await;
 
     let (status, answer) = site.ask("PurgeImage", json!({"image": preview["image"], "plan": preview["plan"]})).await;
-    assert!(status == 409 && answer.to_string().contains("the plan has changed"), "{answer}");
+    assert!(status == 412 && answer.to_string().contains("the plan has changed"), "{answer}");
     site.cluster.client().get("/v2/team/app/manifests/leak").await.unwrap();
 }
 

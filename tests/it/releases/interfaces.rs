@@ -19,6 +19,11 @@ const MERGED: [&str; 5] =
 /// Schemas that only one of those operations had.
 const MERGED_SCHEMAS: [(&str, &str); 2] =
     [("schema OpAffected.", "FindAffected"), ("schema OpImportRobot.", "ImportHarborRobot")];
+/// Schemas of the OpenAPI document that have another name now, besides losing the prefix `Op`.
+const RENAMED_SCHEMAS: &str = "OpImageState=State OpRanking=Affected OpFindingGroup=Group OpSearchCoverage=Searched OpSite=SiteRole \
+    OpRule=ReplicationRule OpItem=ReplicationItem OpWanted=Page OpHolder=ContentHolder OpHolder2=StorageHolder \
+    OpRemainder=StorageRemainder OpRemainder2=PurgeRemainder OpQueue=CollectionQueue OpTrash=TrashState NewRobot=CreateRobot \
+    Rotation=RotateRobot RobotName=DeleteRobot Robot=Credentials";
 /// Fields that are only there at some moments.
 const PASSING: [&str; 1] = ["oldest_due_ms"];
 
@@ -27,10 +32,20 @@ async fn every_interface_of_each_release_is_still_there() {
     let now = of(root(), server().parent().unwrap(), FEATURE_LEVEL).await;
     for release in RELEASES {
         let text = fs::read_to_string(golden(release, "interfaces.txt")).unwrap();
-        let is_gone = |line: &&str| !now.contains(*line) && !REPLACED.contains(line) && !has_upgrade_step(line);
+        let is_there = |line: &str| now.contains(line) || new_names(line).iter().any(|line| now.contains(line));
+        let is_gone = |line: &&str| !is_there(line) && !REPLACED.contains(line) && !has_upgrade_step(line);
         let gone: Vec<&str> = text.lines().filter(is_gone).collect();
         assert!(text.lines().count() > 400 && gone.is_empty(), "{release} had {gone:#?}");
     }
+}
+
+/// The line of a schema's field under the names that the schema can have now.
+fn new_names(line: &str) -> Vec<String> {
+    let Some((schema, field)) = line.strip_prefix("schema ").and_then(|rest| rest.split_once('.')) else {
+        return Vec::new();
+    };
+    let renamed = RENAMED_SCHEMAS.split_whitespace().find_map(|pair| pair.strip_prefix(schema)?.strip_prefix('='));
+    renamed.into_iter().chain(schema.strip_prefix("Op")).map(|name| format!("schema {name}.{field}")).collect()
 }
 
 fn has_upgrade_step(line: &str) -> bool {

@@ -78,7 +78,7 @@ async fn lists_and_images_say_what_was_pushed() {
             // `access::users` has a registry with local users.
             Some(_) if path == "password" => {
                 let body = json!({"name": "ann", "password": "secret", "new_password": "another secret"}).to_string();
-                site.send("ann", Method::POST, "/api/v1/password", "application/json", body).await.expect(409).unwrap();
+                site.send("ann", Method::POST, "/api/v1/password", "application/json", body).await.expect(405).unwrap();
             }
             Some(_) if path.starts_with("robots") => {
                 let name = path.replace('/', "-");
@@ -144,13 +144,13 @@ async fn deletes_do_what_their_question_says_and_are_audited() {
     let (moved, tags) = (format!("2.14.0@{index}"), || site.all("tags/payments/api?order=name", 9, ("images", "tag")));
     let errors = site.change("delete/payments/api", &[child, &moved, "none", index]).await;
     assert!(errors[0]["message"].as_str().unwrap().contains("payments/api:2.14.1"), "{errors:?}");
-    assert_eq!(column(&errors.into(), "code"), json!(["DENIED", "MANIFEST_INVALID", "MANIFEST_UNKNOWN", null]));
+    assert_eq!(column(&errors.into(), "code"), json!(["CONFLICT", "OUTDATED", "MANIFEST_UNKNOWN", null]));
     assert_eq!(tags().await, json!(["2.13.7", "2.14.0"]));
     let deleted = site.all("deleted/payments/api?", 1, ("items", "deleted")).await;
     assert_eq!(column(&deleted, "by"), json!(["ann", "ann", "ann", "ann"]));
     let errors =
         site.change("undelete/payments/api", &["latest", "2.14.1", index, "none", &format!("2.12.0@{index}")]).await;
-    assert_eq!(column(&errors.into(), "code"), json!([null, null, null, "DENIED", "MANIFEST_INVALID"]));
+    assert_eq!(column(&errors.into(), "code"), json!([null, null, null, "NOT_FOUND", "OUTDATED"]));
     for (user, media_type, status) in [("bob", "application/json", 401), ("ann", "text/plain", 400)] {
         site.send(user, Method::POST, "/api/v1/delete/payments/api", media_type, r#"{"references":["latest"]}"#)
             .await

@@ -59,7 +59,7 @@ async fn of_two_owners_who_edit_at_once_one_is_told() {
         answers.sort_by_key(|(answer, _)| answer.status);
         let [(won, winner), (lost, typed)] = answers;
         won.expect(303).unwrap();
-        let page = String::from_utf8(lost.expect(409).unwrap().body.into()).unwrap();
+        let page = String::from_utf8(lost.expect(412).unwrap().body.into()).unwrap();
         assert!(page.contains("else has changed") && page.contains(&typed), "{page}");
         winners.push([winner]);
     }
@@ -81,7 +81,7 @@ async fn the_robot_of_a_member_has_only_their_rights_and_passes_on_by_a_rotation
     assert!(warnings().await.contains("must rotate its secret"));
     parse(site.operate("bob", "RotateRobot", json!({"name": "ci"})).await);
     assert_eq!(warnings().await, "[]");
-    site.operate("bob", "CreateRobot", json!({"name": "git", "allow": ["payments/**:own"]})).await.expect(409).unwrap();
+    site.operate("bob", "CreateRobot", json!({"name": "git", "allow": ["payments/**:own"]})).await.expect(403).unwrap();
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn a_webhook_gets_its_own_events_and_reaches_only_allowed_hosts() {
             json!({"namespace": "payments", "name": name, "url": url, "authorization": "hush", "events": events});
         site.operate("bob", "AddWebhook", request).await.status
     };
-    assert_eq!(add("good", &good_url, &[]).await, 409);
+    assert_eq!(add("good", &good_url, &[]).await, 400);
     site.name_owners(&[&good_url, &dead_url, &redirect.url, &allowed.url]).await;
     for (name, target, is_accepted) in [("in", &allowed, true), ("out", &forbidden, false)] {
         assert_eq!(add(name, &format!("{}/hush?{}/", redirect.url, target.url), &["delete"]).await, 200);

@@ -62,7 +62,7 @@ async fn an_undo_needs_room_for_what_it_restores() {
     .await;
 
     // The SBOM needs room, too. The layer that both images share needs none.
-    for (replaces, room, status) in [(1, 39_999, 409), (2, 40_001, 200)] {
+    for (replaces, room, status) in [(1, 39_999, 413), (2, 40_001, 200)] {
         let text = format!("quotas: [{{namespace: payments, bytes: {}}}]", used + room);
         site.own("ApplyNamespace", json!({"text": text, "replaces": replaces})).await;
         site.operate("bob", "UndoRun", json!({"run": 1})).await.expect(status).unwrap();
@@ -86,7 +86,7 @@ async fn concurrent_undeletes_do_not_get_the_same_room() {
     let answers = futures_util::future::join_all(names.iter().map(undelete)).await;
     let mut statuses = Vec::from_iter(answers.iter().map(|answer| answer.status.as_u16()));
     statuses.sort_unstable();
-    assert_eq!(statuses, [200, 409, 409, 409, 409, 409, 409, 409]);
+    assert_eq!(statuses, [200, 413, 413, 413, 413, 413, 413, 413]);
 }
 
 #[tokio::test]
@@ -123,7 +123,7 @@ async fn a_blocked_chart_shows_no_values() {
 
     let text = json!({"blocked": [{"digest": digest, "reason": "a leaked key"}]}).to_string();
     site.own("ApplyNamespace", json!({"text": text, "replaces": 0})).await;
-    let refusal = chart().await.expect(409).unwrap();
+    let refusal = chart().await.expect(403).unwrap();
     assert!(String::from_utf8_lossy(&refusal.body).contains("a leaked key"));
 }
 

@@ -19,10 +19,13 @@ const GROUPS: [Group; 6] = [
         commands: "login logout doctor repository tags inspect why trust tag history rollback delete trash undelete \
                    copy export import inventory",
     },
-    Group { heading: "Commands for namespace owners", commands: "namespace access robot webhook usage retention" },
+    Group {
+        heading: "Commands for namespace owners",
+        commands: "namespace access robot webhook usage retention pullers",
+    },
     Group {
         heading: "Commands for operators (available with a login)",
-        commands: "status storage policy user account events audit replication proxy running scan broken migrate",
+        commands: "status storage config policy user account events audit replication proxy running scan broken migrate",
     },
     Group {
         heading: "Commands for operators (require a node's socket or cluster port)",

@@ -12,6 +12,7 @@ mod backup;
 mod broken;
 mod certificate;
 mod cluster;
+mod config;
 mod connection;
 mod copy;
 mod doctor;
@@ -39,6 +40,7 @@ mod pod;
 mod policy;
 mod prepare;
 mod proxy;
+mod pullers;
 mod purge;
 mod replication;
 mod repository;
@@ -91,12 +93,13 @@ enum Command {
     Status(status::Arguments),
     Workers(workers::Arguments),
     Top(top::Arguments),
-    /// List, describe, delete and restore repositories
+    /// List, describe, rename, delete and restore repositories
     #[command(subcommand, aliases = ["repositories", "repo", "repos"])]
     Repository(repository::Repository),
     Tags(lists::Tags),
     Inspect(inspect::Arguments),
     Why(why::Arguments),
+    Pullers(pullers::Arguments),
     #[command(alias = "rm")]
     Delete(images::Delete),
     Trash(images::Trash),
@@ -122,6 +125,9 @@ enum Command {
     /// Show and change the policy: access control, retention, immutable tags, quotas and trust rules
     #[command(subcommand)]
     Policy(policy::Policy),
+    /// Manage the policy, teams, robot accounts, upstreams and replication rules as files in Git
+    #[command(subcommand)]
+    Config(config::Config),
     /// Manage team namespaces, their members and their rules
     #[command(subcommand, alias = "namespaces")]
     Namespace(namespace::Namespace),
@@ -237,6 +243,8 @@ async fn run() -> anyhow::Result<ExitCode> {
         Command::Tags(command) => lists::tags(node, command).await?,
         Command::Inspect(command) => inspect::run(node, command).await?,
         Command::Why(command) => why::run(node, command).await?,
+        Command::Pullers(command) => pullers::run(node, command).await?,
+        Command::Config(command) => return config::run(node, command).await,
         Command::Delete(command) => return images::delete(node, command).await,
         Command::Trash(command) => images::trash(node, command).await?,
         Command::Undelete(command) => images::undelete(node, command).await?,

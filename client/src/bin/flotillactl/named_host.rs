@@ -20,11 +20,12 @@ use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 use tokio::time::timeout;
 
 /// The commands that send names of images or repositories to the node.
-const COMMANDS: [&str; 12] = [
+const COMMANDS: [&str; 13] = [
     "access",
     "delete",
     "history",
     "inspect",
+    "pullers",
     "repository",
     "rollback",
     "tag",

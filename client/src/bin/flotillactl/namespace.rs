@@ -6,7 +6,7 @@ use flotilla_proto::admin::{
     access::Plan,
     namespaces::{ApplyNamespace, Entry, GetActivity, GetNamespace, ListNamespaces, PlanNamespace, Settings},
 };
-use flotilla_proto::time;
+use flotilla_proto::{refuse, time};
 use std::{path::PathBuf, process::ExitCode};
 
 /// What the first document of a namespace replaces.
@@ -18,6 +18,8 @@ pub(crate) enum Namespace {
     #[command(alias = "ls", after_help = "flotillactl namespace list")]
     List,
     /// Show a namespace's owners, size and quota
+    ///
+    /// Exits with 1 if the namespace does not exist.
     #[command(after_help = "flotillactl namespace show pay")]
     Show {
         /// Namespace name
@@ -71,7 +73,16 @@ pub(crate) async fn run(node: &Node, command: Namespace) -> anyhow::Result<ExitC
             false => output::lines("", names),
         })?,
         Namespace::Ownership(command) => ownership::run(node, command).await?,
-        Namespace::Show { namespace } => node.show(&asked.ask(GetNamespace { namespace }).await?, summarize)?,
+        Namespace::Show { namespace } => {
+            let settings = asked.ask(GetNamespace { namespace: namespace.clone() }).await?;
+            if settings.exists == Some(false) {
+                refuse!(
+                    NotFound,
+                    "there is no namespace {namespace}: it has no settings, repositories, robots or webhooks"
+                );
+            }
+            node.show(&settings, summarize)?
+        }
         Namespace::Get { namespace } => {
             node.show(&asked.ask(GetNamespace { namespace }).await?, |settings| output::raw(&settings.text))?
         }
@@ -109,6 +120,7 @@ fn summarize(settings: &Settings) -> anyhow::Result<()> {
     output::line(&format!("owners: {owners}"))?;
     output::line(&format!("used:   {}", output::size(settings.used)))?;
     output::line(&format!("quota:  {}", settings.quota.map_or_else(|| "none".to_owned(), output::size)))?;
+    output::lines("managed in: ", settings.managed_in.as_slice())?;
     output::lines("warning: ", settings.suspension.as_slice())
 }
 

@@ -3,6 +3,7 @@
 use crate::{Node, output, repository::agrees};
 use anyhow::ensure;
 use clap::{Args, Subcommand};
+use flotilla_proto::admin::renames::{FORWARD, RenameNamespace};
 use flotilla_proto::admin::{
     ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace},
     requests::Request,
@@ -65,6 +66,25 @@ pub(crate) enum Ownership {
         #[command(flatten)]
         confirmation: Confirmation,
     },
+    /// Rename a namespace with its repositories, settings, robot accounts and webhooks
+    ///
+    /// The policy is not changed. Robot accounts keep their secrets.
+    #[command(after_help = "flotillactl namespace rename pay payments")]
+    Rename(Rename),
+}
+
+// The arguments that rename a namespace or a repository.
+#[derive(Args)]
+pub(crate) struct Rename {
+    /// Current name
+    pub(crate) from: String,
+    /// New name
+    pub(crate) to: String,
+    /// How long pulls of the old name keep working, with the permissions of the new name
+    #[arg(long, default_value = FORWARD, value_name = "TIME")]
+    pub(crate) forward: String,
+    #[command(flatten)]
+    pub(crate) confirmation: Confirmation,
 }
 
 #[derive(Args)]
@@ -96,6 +116,15 @@ pub(crate) async fn run(node: &Node, command: Ownership) -> anyhow::Result<()> {
             };
             confirm_and_send(node, request, &confirmation, &format!("{namespace} is transferred")).await
         }
+        Ownership::Rename(Rename { from, to, forward, confirmation }) => {
+            let request = |dry_run| RenameNamespace {
+                from: from.clone(),
+                to: to.clone(),
+                forward: Some(forward.clone()),
+                dry_run,
+            };
+            confirm_and_send(node, request, &confirmation, &format!("{from} is now {to}")).await
+        }
         Ownership::Delete { namespace, force, confirmation } => {
             let request = |dry_run| DeleteNamespace { namespace: namespace.clone(), force, dry_run };
             let done = format!("{namespace} is deleted; `flotillactl repository trash` shows what can be restored");
@@ -105,7 +134,7 @@ pub(crate) async fn run(node: &Node, command: Ownership) -> anyhow::Result<()> {
 }
 
 /// `request` makes the request, or with `true` its dry run.
-async fn confirm_and_send<R: Request<Answer = NamespaceChange>>(
+pub(crate) async fn confirm_and_send<R: Request<Answer = NamespaceChange>>(
     node: &Node,
     request: impl Fn(bool) -> R,
     confirmation: &Confirmation,

@@ -142,7 +142,7 @@ fn list_removals(verb: &str, listed: &[Removal], all: u64) -> anyhow::Result<()>
     }
 }
 
-fn describe_removals(removals: &Removals, applies: bool, is_new: bool) -> anyhow::Result<()> {
+pub(crate) fn describe_removals(removals: &Removals, applies: bool, is_new: bool) -> anyhow::Result<()> {
     let Removals { tags, later, untagged, recently_pulled, .. } = *removals;
     if !applies {
         list_removals("keep", &removals.listed_running, 0)?;

@@ -1,5 +1,6 @@
 //! The command `repository`.
 
+use crate::ownership::{Rename, confirm_and_send};
 use crate::{
     Node,
     lists::{self, Sort},
@@ -10,6 +11,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use flotilla_client::admin;
 use flotilla_proto::{
+    admin::renames::RenameRepository,
     admin::repositories::{GetDescription, SetDescription},
     admin::requests::{DeleteRepository, ListImages},
     admin::retention::{DeletedRepository, ListDeletedRepositories, PurgeRepository, UndeleteRepository},
@@ -38,6 +40,9 @@ pub(crate) enum Repository {
         #[arg(long, default_value = "name")]
         order: Sort,
     },
+    /// Rename a repository with its history, signatures and trash
+    #[command(after_help = "flotillactl repository rename pay/api pay/gateway")]
+    Rename(Rename),
     /// Move a repository and all its content to the trash
     ///
     /// The name can be reused immediately. The repository can be restored during the policy's `undo` period, and for at
@@ -121,6 +126,16 @@ pub(crate) async fn run(node: &Node, command: Repository) -> anyhow::Result<()> 
             node.show(&json!({ "described": repository }), |_| {
                 output::line(&format!("{repository} has the new description"))
             })
+        }
+        Repository::Rename(Rename { from, to, forward, confirmation }) => {
+            let (from, to) = (name(&from)?.to_string(), name(&to)?.to_string());
+            let request = |dry_run| RenameRepository {
+                from: from.clone(),
+                to: to.clone(),
+                forward: Some(forward.clone()),
+                dry_run,
+            };
+            confirm_and_send(node, request, &confirmation, &format!("{from} is now {to}")).await
         }
         Repository::Trash => {
             node.show(&node.open()?.ask(ListDeletedRepositories::default()).await?, |all| list_trash(all))

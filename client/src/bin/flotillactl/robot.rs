@@ -19,7 +19,7 @@ pub(crate) enum Robot {
     /// To log in, use the robot account's name as the username and the secret as the password.
     #[command(after_help = "flotillactl robot create ci-pay --allow 'pay/**:pull,push' --life 90d")]
     Create {
-        /// Robot account name: lowercase letters, digits, `-`, `_` and `.`
+        /// Robot account name: lowercase letters, digits, `-`, `_` and `.`. An admin gives it to a team with a name like pay/ci
         name: String,
         /// Repository pattern and the permissions to grant (pull, push, delete, own, scan, report); can be repeated
         #[arg(long, required = true, value_name = "PATTERN:PERMISSIONS")]

@@ -120,6 +120,8 @@ pub struct Config {
     pub health: Health,
     /// `proxy`; `None` if there is no upstream
     pub proxy: Option<Proxy>,
+    /// `proxy` as the file has it, also without an upstream
+    pub proxy_section: Proxy,
     /// `replication.rules`
     pub replication: Vec<ReplicationRule>,
     /// `notifications`

@@ -52,7 +52,8 @@ impl Reloadable {
         let slip = new.loaded.notices.iter().find(|notice| notice.typo.is_some() && !is_known(&notice.key));
         let (before, after) = (fixed_values(&self.started), fixed_values(&new));
         let waiting: BTreeSet<_> = before.symmetric_difference(&after).map(|(key, _)| (*key).to_owned()).collect();
-        let Config { events, notifications, proxy, replication, fingerprints, .. } = new.loaded.config.clone();
+        let Config { events, notifications, proxy, proxy_section, replication, fingerprints, .. } =
+            new.loaded.config.clone();
         if (&events, &notifications, &proxy, &replication)
             != (&present.events, &present.notifications, &present.proxy, &present.replication)
         {
@@ -67,7 +68,8 @@ impl Reloadable {
             }
         }
         let fingerprints = present.fingerprints.with(&fingerprints, SECTIONS);
-        let config = Config { events, notifications, proxy, replication, fingerprints, ..present.clone() };
+        let config =
+            Config { events, notifications, proxy, proxy_section, replication, fingerprints, ..present.clone() };
         // A corrected section may be among those that wait for a restart.
         let applies = |notice: &&Notice| !waiting.is_empty() || new.loaded.notices.contains(notice);
         let misspelt = self.misspelt_keys().filter(applies).map(Notice::to_string).collect();

@@ -43,6 +43,7 @@ kinds! {
     SLOW_DISK = "disk", Warning, "give the node a volume with more IOPS; see docs/scaling.md";
     UPGRADE = "upgrade", Warning, "follow docs/runbooks/upgrade.md";
     FILES = "files", Warning, "correct the file; the node reloads it automatically";
+    REMOTES = "settings", Warning, "correct it with flotillactl config apply, or in the configuration file; see docs/gitops.md";
     PASSWORD_FILES_DIFFER = "settings", Warning, "copy the same file to all nodes, or move to local users; see docs/users.md";
     PASSWORD_FILE_EMPTY = "files", Warning, "add a user with htpasswd -B, or remove auth.htpasswd; see docs/users.md";
     WORKLOADS = "workloads", Warning, "check that the node can reach the issuer; see docs/workloads.md";

@@ -5,6 +5,11 @@ use crate::state::{activity, namespaces, usage_days};
 use flotilla_proto::wire::metadata as wire;
 
 impl View {
+    /// The settings that are managed from a directory of files.
+    pub fn managed_settings(&self) -> Result<wire::ManagedSettings, Error> {
+        Ok(get(self.tables(), &key(Table::ManagedSettings, &[]))?.unwrap_or_default())
+    }
+
     /// The record of a repository's namespace. Its version is 0 if there is no document.
     pub fn namespace_of(&self, cluster: &wire::Cluster, repository: &str) -> Result<wire::Namespace, Error> {
         Ok(namespaces::record_for(self.tables(), cluster, repository)?)

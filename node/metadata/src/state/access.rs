@@ -48,7 +48,7 @@ fn enforce(cluster: &mut wire::Cluster, policy: &wire::Policy) {
 
 /// Keys by which the robot of a team is found, whichever form of its name a client sends.
 pub(super) fn secret_keys(robot: &wire::Robot) -> Vec<Vec<u8>> {
-    if robot.team.is_none() {
+    if robot.team.is_none() && !robot.of_namespace {
         return Vec::new();
     }
     robot.secret.iter().chain(&robot.former).map(|secret| key(Table::RobotSecret, &[&secret.hash])).collect()

@@ -236,6 +236,7 @@ impl Machine<'_> {
             Command::SetWebhook(command) => self.set_webhook(command),
             Command::RecordDeliveries(command) => self.record_deliveries(command),
             Command::SetDescription(command) => self.set_description(command),
+            Command::ChangeTogether(command) => self.change_together(command),
             Command::SetPairing(command) => self.set_pairing(command),
             Command::ReleaseCopies(command) => self.release_copies(command),
         }

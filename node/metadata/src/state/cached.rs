@@ -47,10 +47,11 @@ impl Machine<'_> {
     }
 
     pub(super) fn use_manifests(&mut self, command: &wire::UseManifests) -> Applied {
-        if command.manifests.len() > WORK_MAX || command.pulls.len() > WORK_MAX {
+        if command.manifests.len() > WORK_MAX || command.pulls.len() > WORK_MAX || command.pullers.len() > WORK_MAX {
             return Ok(UNSUPPORTED);
         }
         self.count_pulls(&command.pulls)?;
+        self.record_pullers(&command.pullers)?;
         self.record_pulls(&command.manifests, false)
     }
 

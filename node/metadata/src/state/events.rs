@@ -102,6 +102,16 @@ impl Machine<'_> {
             self.record_traffic(&repository.name, 1, 0)?;
         }
         self.record_content(kind, repository, &event)?;
+        self.add_to_feed(kind, repository, event)
+    }
+
+    /// Like [`Machine::add_event`], but leaves the activity of the namespace alone.
+    pub(super) fn add_to_feed(
+        &mut self,
+        kind: EventKind,
+        repository: &wire::Repository,
+        event: wire::Event,
+    ) -> Result<(), TablesError> {
         if !has_events(&self.cluster) {
             return Ok(());
         }

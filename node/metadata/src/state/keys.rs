@@ -20,6 +20,8 @@ pub enum Table {
     Usage = 0x06,
     /// name, 0, inverted `tag_write`, repository → nothing: deleted repositories that can be restored
     TrashRepository = 0x07,
+    /// former name of a repository, or of a namespace with a slash → `Forward`
+    Forward = 0x08,
     /// session → `Session`
     Session = 0x10,
     /// due mono, session → nothing
@@ -150,6 +152,10 @@ pub enum Table {
     Running = 0x95,
     /// source, 0, name of a repository, 0, reference → nothing
     Reported = 0x96,
+    /// repository, digest, account → `LastPull`
+    LastPull = 0x97,
+    /// wall time, key of a `LastPull` → nothing
+    LastPullAt = 0x98,
     /// () → `AdoptionReport`
     AdoptionReport = 0xa0,
     /// path of a link of registry:2 → the digest that it had when it was adopted
@@ -195,6 +201,10 @@ pub enum Table {
     UsageDay = 0xd5,
     /// version → `PolicyVersion`
     PolicyVersion = 0xd6,
+    /// byte of a `RemoteKind`, name → `Remote`
+    Remote = 0xd7,
+    /// () → `ManagedSettings`
+    ManagedSettings = 0xd8,
 }
 
 /// Key with the given fields.

@@ -101,7 +101,7 @@ impl Machine<'_> {
     }
 
     /// Only for tables with a limit for each namespace. Returns the number of deleted records.
-    fn delete_records_of(&mut self, namespace: &str, table: Table) -> Result<u64, TablesError> {
+    pub(super) fn delete_records_of(&mut self, namespace: &str, table: Table) -> Result<u64, TablesError> {
         let records = scan(&*self.tables, table, &[namespace.as_bytes(), &[0]], usize::MAX)?;
         for (record, _) in &records {
             self.delete(record)?;
@@ -134,7 +134,10 @@ impl Machine<'_> {
         // A confirmed webhook keeps its cursor, and so sends the events of its pause.
         let is_confirmation = target.as_ref().is_some_and(|target| before.is_some() && target.id == expected_id);
         if is_confirmation && levels::WEBHOOK_CONFIRMATIONS.applies(&self.cluster) {
-            self.record_settings(namespace, format!("confirmed the webhook {name}"))?;
+            // Apply must not compare secrets, because a backup has none.
+            let has_new_user = before.as_ref().map(|it| &it.added_by) != target.as_ref().map(|it| &it.added_by);
+            let verb = if has_new_user { "confirmed" } else { "changed" };
+            self.record_settings(namespace, format!("{verb} the webhook {name}"))?;
             self.put(&record, &wire::Webhook { target: target.clone(), ..stored })?;
         } else if let Some(target) = target {
             self.record_settings(namespace, format!("added the webhook {name} to {}", target.origin))?;

@@ -2,7 +2,7 @@
 
 use super::apply::{Applied, Machine, UNSUPPORTED};
 use super::keys::{Table, key};
-use super::records::scan;
+use super::records::{damaged, scan};
 use super::repositories::is_name;
 use super::tables::{Tables, TablesError};
 use crate::Outcome;
@@ -68,6 +68,24 @@ impl Machine<'_> {
             false => self.put(&record, &source)?,
         }
         Ok(Outcome::Done(wire::Done { count: 1 }))
+    }
+
+    /// Lets the reports of a repository follow it to its new name.
+    pub(super) fn move_reports(&mut self, from: &str, to: &str) -> Result<(), TablesError> {
+        for (entry, _) in scan(&*self.tables, Table::Running, &[from.as_bytes(), b"\0"], usize::MAX)? {
+            let fields = String::from_utf8_lossy(&entry[from.len() + 2..]);
+            let (reference, source) = fields.split_once('\0').ok_or_else(|| damaged("running image", &entry))?;
+            let [old, new] = [from, to].map(|name| {
+                entries(source, &wire::RunningImage { repository: name.to_owned(), reference: reference.to_owned() })
+            });
+
+            // The source counts its references, so it keeps both if it reports both names.
+            if self.tables.get(&new[0])?.is_none() {
+                old.iter().try_for_each(|entry| self.delete(entry))?;
+                new.iter().try_for_each(|entry| self.mark(entry))?;
+            }
+        }
+        Ok(())
     }
 
     /// An image was in use until now, which counts as its last pull.

@@ -126,7 +126,7 @@ fn robots(context: &Context) -> Result<&Robots> {
 }
 
 /// The sender's permission to see and change robots.
-fn manager(context: &Context) -> Result<Manager> {
+pub(super) fn manager(context: &Context) -> Result<Manager> {
     match &context.sender {
         Sender::Operator(_) => Ok(Manager::of_operator()),
         // An auditor gets here only for reads.

@@ -3,8 +3,9 @@
 use super::prelude::*;
 use crate::retention::running::{RunningImages, is_silent};
 use flotilla_proto::{
-    admin::running::{ForgetSource, ListSources, Source},
+    admin::running::{ForgetSource, ListRunningImages, ListSources, Source},
     browse::Time,
+    wire::metadata as wire,
 };
 use tracing::info;
 
@@ -30,6 +31,23 @@ impl Handler for ListSources {
     }
 }
 
+impl Handler for ListRunningImages {
+    const PERMISSIONS: &[Requirement<Self>] = permissions![Audit];
+    const EFFECT: Effect<Self> = Effect::Reads;
+
+    async fn run(self, context: &Context) -> Result<Vec<String>> {
+        let view = context.view().await?;
+        if view.running_source(&self.source)?.is_none() {
+            return Err(unknown(&self.source));
+        }
+        let name = |image: wire::RunningImage| {
+            let separator = if image.reference.contains(':') { '@' } else { ':' };
+            format!("{}{separator}{}", image.repository, image.reference)
+        };
+        Ok(view.reported(&self.source)?.into_iter().map(name).collect())
+    }
+}
+
 impl Handler for ForgetSource {
     const PERMISSIONS: &[Requirement<Self>] = permissions![Admin];
     const EFFECT: Effect<Self> = Effect::Changes(|request| AuditEvent {
@@ -41,9 +59,13 @@ impl Handler for ForgetSource {
         let Self { name } = self;
         let was_known = RunningImages::of(context.registry()).forget_source(&name).await?;
         if !was_known {
-            refuse!(NotFound, "there is no source {name:?}; `flotillactl running list` shows all");
+            return Err(unknown(&name));
         }
         info!("{} removed the report of {name}", context.who());
         Ok(())
     }
+}
+
+fn unknown(name: &str) -> Error {
+    Refused::NotFound(format!("there is no source {name:?}; `flotillactl running list` shows all")).into()
 }

@@ -9,7 +9,7 @@ use flotilla_proto::{
     },
     browse::Time,
     metadata::{ALL_WEBHOOKS_MAX, WEBHOOKS_MAX},
-    oci::{RepositoryName, Tag},
+    oci::RepositoryName,
     wire::metadata as wire,
 };
 
@@ -134,14 +134,10 @@ impl Handler for TestWebhook {
     }
 }
 
-async fn add(context: &Context, mut asked: AddWebhook) -> Result<()> {
-    let format = harbor_format(&mut asked)?;
-    if asked.name.parse::<Tag>().is_err() {
-        refuse!(Invalid, "the name of a webhook has up to 128 letters, digits and `._-`, like team-chat");
-    }
+async fn add(context: &Context, asked: AddWebhook) -> Result<()> {
     let view = context.view().await?;
-    let target = webhooks::target(&asked, context.who(), &webhooks::allowed_hosts(&view)?).map_err(Refused::Invalid)?;
-    let target = Some(wire::WebhookTarget { harbor_format: format.map(i32::from), ..target });
+    let hosts = webhooks::allowed_hosts(&view)?;
+    let target = Some(webhooks::target(&asked, context.who(), &hosts).map_err(Refused::Invalid)?);
     let AddWebhook { namespace, name, .. } = asked;
     let present = view.webhook(names::namespace(&namespace)?, &name)?.and_then(|webhook| webhook.target);
     drop(view);
@@ -154,25 +150,6 @@ async fn add(context: &Context, mut asked: AddWebhook) -> Result<()> {
         refuse!(AlreadyExists, "there is a webhook {name} already: delete it first, or choose another name");
     }
     refuse!(Conflict, "a namespace has at most {WEBHOOKS_MAX} webhooks, and the registry {ALL_WEBHOOKS_MAX}");
-}
-
-/// The stored form of a webhook's format. Limits its events to those that the format has.
-fn harbor_format(webhook: &mut AddWebhook) -> Result<Option<wire::HarborFormat>> {
-    let Some(format) = webhook.format else { return Ok(None) };
-    if webhook.chat {
-        refuse!(Invalid, "a webhook sends either chat messages or one of Harbor's formats");
-    }
-    if !webhook.events.iter().all(|event| HarborFormat::EVENTS.contains(&event.as_str())) {
-        refuse!(Invalid, "Harbor's formats support only the events push and delete");
-    }
-    if webhook.events.is_empty() {
-        webhook.events = HarborFormat::EVENTS.map(str::to_owned).into();
-    }
-
-    Ok(Some(match format {
-        HarborFormat::Default => wire::HarborFormat::Default,
-        HarborFormat::CloudEvents => wire::HarborFormat::CloudEvents,
-    }))
 }
 
 fn target_of(view: &View, namespace: &str, name: &str) -> Result<wire::WebhookTarget> {

@@ -5,13 +5,14 @@
 //! `retention` and `trust` each combine it with the policy, and cache the result under the versions of both. Guards and
 //! removals carry both versions, too.
 //!
-//! The owners and the quota that an admin sets are in the same record, outside its text (`auth::management::ownership`).
+//! The owners and the quota that an admin sets are in the same record, outside its text (`assigned`).
 //! The record of the policy lists the suspended namespaces (`auth::suspension`). So a standby gets all of these with
 //! its usual copy.
 
-use super::{ANYONE, Document, FILE, Reader, Right, gives, keep, policy_keys, trust};
+use super::{ANYONE, Document, FILE, Reader, Right, assigned, gives, keep, policy_keys, trust};
+use crate::auth::robots::PREFIX;
 use flotilla_proto::{admin::namespaces::DOCUMENT_BYTES_MAX, pattern::matches_with_classes, wire::metadata as wire};
-use serde_json::json;
+use serde_json::{Value, json};
 
 const KEYS: &[&str] = &[
     "version",
@@ -28,6 +29,31 @@ const KEYS: &[&str] = &[
 ];
 
 impl Document {
+    /// The same settings for the namespace `to`.
+    pub(in crate::auth) fn renamed(mut self, from: &str, to: &str) -> Self {
+        let Self { rules, keep, trust, .. } = &mut self;
+        let sets = keep.immutable.iter_mut().chain(keep.retention.iter_mut().flat_map(|rule| &mut rule.set));
+        let mut names: Vec<&mut String> =
+            sets.flat_map(|set| set.repositories.iter_mut().chain(&mut set.except_repositories)).collect();
+        names.extend(rules.iter_mut().flat_map(|rule| &mut rule.repositories));
+        names.extend(keep.quotas.iter_mut().map(|quota| &mut quota.namespace));
+        names.extend(trust.exceptions.iter_mut().flat_map(|exception| &mut exception.repositories));
+        let mut exempt: Vec<&mut String> = Vec::new();
+        for rule in &mut trust.rules {
+            names.extend(&mut rule.repositories);
+            exempt.extend(&mut rule.exempt);
+        }
+
+        // All of these begin with the namespace (`confine`).
+        names.into_iter().for_each(|name| *name = name.replacen(from, to, 1));
+        for account in exempt {
+            if let Some(robot) = account.strip_prefix(&format!("{PREFIX}{from}/")) {
+                *account = format!("{PREFIX}{to}/{robot}");
+            }
+        }
+        Self { namespace: Some(to.to_owned()), ..self }
+    }
+
     /// The rules of a policy about tags, bytes and trust that can apply in a namespace, without the patterns for others.
     pub(in crate::auth) fn facts_about(mut self, namespace: &str) -> Vec<String> {
         let narrow = |patterns: &mut Vec<String>| {
@@ -59,30 +85,35 @@ impl Document {
 
 impl Reader {
     pub(super) fn namespace(&mut self, name: &str, text: &str) -> Document {
-        let too_large = |reader: &mut Self| {
-            reader.note(FILE, "it is larger than 64 KiB", "use groups, and patterns with `*`");
-            Document::default()
-        };
         if text.len() > DOCUMENT_BYTES_MAX {
-            return too_large(self);
+            return self.too_large();
         }
-        let Some(mut value) = self.yaml(text) else { return Document::default() };
+        self.yaml(text).map(|value| self.namespace_value(name, value)).unwrap_or_default()
+    }
+
+    fn too_large(&mut self) -> Document {
+        self.note(FILE, "it is larger than 64 KiB", "use groups, and patterns with `*`");
+        Document::default()
+    }
+
+    pub(super) fn namespace_value(&mut self, name: &str, mut value: Value) -> Document {
         // A file that was cut off must not remove all members.
         let Some(fields) = value.as_object_mut().filter(|fields| fields.keys().any(|key| key != "version")) else {
             self.note(FILE, "it has no settings", "to remove all, write `rules: []`");
             return Document::default();
         };
+        let assigned = self.assigned(name, fields);
         for key in policy_keys().into_iter().filter(|key| !KEYS.contains(key) && fields.remove(*key).is_some()) {
             self.note(FILE, format!("only the policy can have `{key}`"), "remove it, or ask an operator");
         }
-        self.known_keys(FILE, fields, KEYS);
+        self.known_keys(FILE, fields, &[KEYS, &assigned::KEYS].concat());
         fields.retain(|key, _| KEYS.contains(&key.as_str()));
         fields.entry("rules").or_insert(json!([]));
 
-        let mut document = Document { namespace: Some(name.to_owned()), ..self.sections(&value) };
+        let mut document = Document { namespace: Some(name.to_owned()), assigned, ..self.sections(&value) };
         document.keep.undo_ms = 0;
         if document.write().len() > DOCUMENT_BYTES_MAX {
-            return too_large(self);
+            return self.too_large();
         }
         self.confine(name, &document);
         document

@@ -135,7 +135,9 @@ fn the_reference_has_the_nested_keys_of_the_parser() {
 #[test]
 fn the_reference_marks_the_keys_of_namespace_settings() {
     let allowed = Reference::load().sections.into_iter().filter(|section| section.namespace);
-    let documented: BTreeSet<String> = allowed.map(|section| section.key).collect();
+    // The introduction has the keys that the policy lacks.
+    let documented: BTreeSet<String> =
+        allowed.map(|section| section.key).chain(super::assigned::KEYS.map(str::to_owned)).collect();
 
     assert_eq!(documented, suggested_keys(Some("pay"), &format!("{UNKNOWN_KEY}: x")));
 }

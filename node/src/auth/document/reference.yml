@@ -8,7 +8,7 @@ introduction: |
   This page describes every key of the policy file and of namespace settings. For an introduction, see [the policy](policy.md) and [teams and namespaces](teams.md).
 
   - **The policy** applies to the whole cluster. Check a file with `flotillactl policy plan FILE`, and activate it with `flotillactl policy apply FILE`. It can be up to 1 MiB, and only `rules` is required.
-  - **Namespace settings** apply to one namespace, such as `pay`, and are managed by its owners with `flotillactl namespace plan` and `flotillactl namespace apply`. They can be up to 64 KiB, and must contain at least one key other than `version`. If they may use a top-level key, they may use all keys below it. Every repository pattern in them must begin with the name of the namespace and a slash.
+  - **Namespace settings** apply to one namespace, such as `pay`, and are managed by its owners with `flotillactl namespace plan` and `flotillactl namespace apply`. They can be up to 64 KiB, and must contain at least one key other than `version`. If they may use a top-level key, they may use all keys below it. Every repository pattern in them must begin with the name of the namespace and a slash. They also have the keys [`owners` and `quota`](teams.md#assign-owners), which only admins can change: a list of up to 20 users and groups, and a size.
 
   Each file is a single YAML document. Unknown and duplicate keys are rejected. Wherever a list of strings is expected, you can also write a single string. Put quotes around values that begin with `*`, `@`, `{`, `[` or `#`, and around strings that look like numbers, such as the tag `"1.0"`.
 
@@ -101,7 +101,7 @@ sections:
     default: none
     namespace: false
     description: |
-      Controls what the [owners of namespaces](teams.md) may configure. This key does not name the owners: use a rule with the `own` permission, or `flotillactl namespace create --owner`.
+      Controls what the [owners of namespaces](teams.md) may configure. In the policy, this key does not name the owners: use a rule with the `own` permission, or the [`owners` of the namespace settings](teams.md#assign-owners).
     fields:
       - key: public
         type: boolean
@@ -297,7 +297,7 @@ sections:
     default: no limits
     namespace: true
     description: |
-      Up to 1,000 [storage quotas](retention.md), at most one for each path. A push that would exceed a quota is denied; pulls and deletes continue to work. A layer counts once in each repository that uses it. If both the policy and namespace settings have a quota for a path, the lower one applies.
+      Up to 1,000 [storage quotas](retention.md), at most one for each path. A push that would exceed a quota is denied; pulls and deletes continue to work. A layer counts once in each repository that uses it. If both the policy and namespace settings have a quota for a path, the lower one applies. The [`quota` that an admin gives a namespace](teams.md#assign-owners) replaces the policy's.
     fields:
       - key: namespace
         type: string

@@ -8,7 +8,7 @@ use crate::{
     auth::{
         Caller, Obstacle,
         confirmation::{matches_digest_tags, retention, weigh},
-        document::Document,
+        document::{Assigned, Document},
         plan::{Change, DocumentPlan},
         records::Error,
         rules::{ANYONE, Rules},
@@ -61,17 +61,16 @@ impl AccessManagement<'_> {
         let stored = view.document(name)?;
         let policy = view.policy()?.unwrap_or_default();
         let owners = policy.owners.clone().unwrap_or_default();
-        let document = Document {
-            version: Some(stored.version),
-            namespace: Some(name.to_owned()),
-            ..Document::of_record(stored.clone())
-        };
+        let document = Document { version: Some(stored.version), ..Document::of_namespace(name, stored.clone()) };
         let written = document.write();
 
         let mut settings = Settings::default();
         let assigned = stored.assignment.clone().unwrap_or_default().owners;
         settings.owners.extend(self.access.policy().rules().owners(name, &assigned).all);
+        settings.exists = Some(is_in_use(&view, name)?);
         settings.suspension = suspension::explain(&view, name)?;
+        let managed = view.managed_settings()?;
+        settings.managed_in = managed.namespaces.iter().any(|managed| managed == name).then_some(managed.source);
         settings.quota = quota(&policy, name, &stored);
         name.clone_into(&mut settings.namespace);
         settings.version = stored.version;
@@ -109,23 +108,18 @@ impl AccessManagement<'_> {
             }
         };
         let warnings = self.warnings(&document).await?;
-        let (mut plan, mut record) = compare(&in_force, document, text);
-        record.assignment =
-            in_force.assignment.clone().map(|assignment| wire::Assignment { deleted: false, ..assignment });
-        plan.warnings = suspended.map(Warning::Other).into_iter().chain(warnings).collect();
-        if matches!(author, Author::Owner { may_delete: false, .. }) {
-            plan.mistakes.extend(refuse_retention(&in_force, &record));
+        let level = self.records.metadata.view()?.cluster()?.feature_level;
+        let limits = policy.owners.clone().unwrap_or_default();
+        let (mut plan, record) = next_document(&limits, &in_force, document, text, level);
+        plan.warnings.splice(..0, suspended.map(Warning::Other).into_iter().chain(warnings));
+        if let Author::Owner { may_delete, .. } = author {
+            plan.mistakes.extend(refuse_assignment(&in_force, &record));
+            plan.mistakes.extend(refuse_retention(&in_force, &record).filter(|_| !may_delete));
         }
-        plan.mistakes.extend(check_cost(&in_force, &record));
-        check_limits(&policy, &in_force, &record, &mut plan);
         if !plan.mistakes.is_empty() {
             return refuse(plan);
         }
 
-        record.retention_version =
-            if retention(&record) == retention(&in_force) { in_force.retention_version } else { record.version };
-        let level = self.records.metadata.view()?.cluster()?.feature_level;
-        record.retention_matches_digest_tags = matches_digest_tags(&record, &in_force, level);
         let name = name.to_owned();
         let finish = move |view: &View| {
             forecast(view, &name, &in_force, &record, &mut plan)?;
@@ -181,6 +175,63 @@ impl AccessManagement<'_> {
     }
 }
 
+/// The changes that the settings of a namespace make, and their record. `limits` are those that the policy sets for owners.
+pub(super) fn next_document(
+    limits: &wire::OwnerLimits,
+    in_force: &wire::Policy,
+    mut document: Document,
+    text: &str,
+    level: u32,
+) -> (DocumentPlan, wire::Policy) {
+    document.assigned = document.assigned.or(in_force);
+    let assignment = next_assignment(in_force, document.assigned.clone());
+    let (mut plan, mut record) = compare(in_force, document, text);
+    record.assignment = assignment;
+    record.retention_version =
+        if retention(&record) == retention(in_force) { in_force.retention_version } else { record.version };
+    record.retention_matches_digest_tags = matches_digest_tags(&record, in_force, level);
+
+    plan.mistakes.extend(check_cost(in_force, &record));
+    check_limits(limits, in_force, &record, &mut plan);
+    (plan, record)
+}
+
+/// `None` if no admin has ever set anything.
+fn next_assignment(in_force: &wire::Policy, assigned: Assigned) -> Option<wire::Assignment> {
+    let present = in_force.assignment.clone().unwrap_or_default();
+    let owners = assigned.owners.unwrap_or_default();
+    // As with a transfer, a new owner ends a suspension.
+    let epoch = present.epoch + u64::from(owners.iter().any(|owner| !present.owners.contains(owner)));
+    let quota_bytes = assigned.quota_bytes.unwrap_or(0);
+    let next = wire::Assignment { owners, quota_bytes, epoch, deleted: false, ..present };
+    (in_force.assignment.is_some() || next != wire::Assignment::default()).then_some(next)
+}
+
+/// For an owner, who cannot change `owners` and `quota`.
+fn refuse_assignment(in_force: &wire::Policy, next: &wire::Policy) -> Option<ValidationError> {
+    let [before, after] = [in_force, next].map(|record| record.assignment.clone().unwrap_or_default());
+    let place = if BTreeSet::from_iter(&before.owners) != BTreeSet::from_iter(&after.owners) {
+        "owners"
+    } else if before.quota_bytes != after.quota_bytes {
+        "quota"
+    } else {
+        return None;
+    };
+    Some(ValidationError {
+        place: place.to_owned(),
+        problem: format!("only an admin can change `{place}`"),
+        fix: "keep its present value, or leave the key out".to_owned(),
+    })
+}
+
+/// True if the namespace has settings, repositories, webhooks or robots.
+pub(super) fn is_in_use(view: &View, name: &str) -> Result<bool, metadata::Error> {
+    Ok(exists(&view.document(name)?)
+        || !view.repository_records(&format!("{name}/"), None, 1)?.is_empty()
+        || !view.webhooks(Some(name))?.is_empty()
+        || view.robots()?.iter().any(|(robot, _)| namespace_of(robot) == Some(name)))
+}
+
 pub(super) fn required_policy(view: &View) -> Result<wire::Policy, Error> {
     view.policy()?.ok_or_else(|| {
         Error::Refused(Refused::Conflict("a namespace needs a policy: see flotillactl policy apply".to_owned()))
@@ -215,8 +266,7 @@ pub(super) fn summarize(headline: &str, changes: &[Change]) -> String {
 }
 
 /// Compares a document with `owners`. A rule from before an operator has forbidden it does not hold up other changes.
-fn check_limits(policy: &wire::Policy, in_force: &wire::Policy, next: &wire::Policy, plan: &mut DocumentPlan) {
-    let limits = policy.owners.clone().unwrap_or_default();
+fn check_limits(limits: &wire::OwnerLimits, in_force: &wire::Policy, next: &wire::Policy, plan: &mut DocumentPlan) {
     let problem = "the policy does not let owners make repositories public";
     for (number, rule) in
         (1..).zip(&next.rules).filter(|(_, rule)| !limits.public && rule.users.iter().any(|user| user == ANYONE))
@@ -268,7 +318,7 @@ fn check_cost(in_force: &wire::Policy, next: &wire::Policy) -> Option<Validation
     None
 }
 
-fn may_remove_more(in_force: &wire::Policy, next: &wire::Policy) -> bool {
+pub(super) fn may_remove_more(in_force: &wire::Policy, next: &wire::Policy) -> bool {
     let immutable = |document: &wire::Policy| document.keep.clone().unwrap_or_default().immutable;
     let protected = immutable(next);
     retention(next) != retention(in_force) || immutable(in_force).iter().any(|set| !protected.contains(set))
@@ -308,7 +358,7 @@ fn forecast(
 }
 
 /// Warnings about the robots of the namespace that lose rights between two documents.
-fn robot_losses(
+pub(super) fn robot_losses(
     view: &View,
     name: &str,
     policy: &wire::Policy,

@@ -24,10 +24,7 @@ use crate::{
 use flotilla_client::words::size;
 use flotilla_metadata::{View, clock};
 use flotilla_proto::{admin::Refused, refuse};
-use flotilla_proto::{
-    admin::{namespaces::namespace_of, ownership::OWNERS_MAX},
-    wire::metadata as wire,
-};
+use flotilla_proto::{admin::namespaces::namespace_of, wire::metadata as wire};
 use robots::{affected_robots, passing_robots};
 use serde_json::json;
 
@@ -95,7 +92,7 @@ impl OwnershipChange {
         }
     }
 
-    fn next_document(&self, namespace: &str, in_force: &wire::Policy, now_wall: u64) -> wire::Policy {
+    pub(super) fn next_document(&self, namespace: &str, in_force: &wire::Policy, now_wall: u64) -> wire::Policy {
         let present = Document::of_record(in_force.clone());
         let mut document = match self {
             Self::Create { .. } | Self::Delete => Document::default(),
@@ -196,11 +193,7 @@ impl AccessManagement<'_> {
         if owners.is_empty() {
             return Ok(Vec::new());
         }
-        if owners.len() > OWNERS_MAX || owners.iter().any(|owner| owner.contains(['{', '*'])) {
-            refuse!(Invalid, "name at most {OWNERS_MAX} owners, each in full, like ldap:ann or @ldap:lead-pay");
-        }
-
-        let text = json!({"rules": [{"repositories": format!("{namespace}/**"), "users": owners, "rights": "own"}]});
+        let text = json!({ "owners": owners });
         match Document::read_for(Some(namespace), &text.to_string()) {
             Ok(document) => self.warnings(&document).await,
             Err(mistakes) => {
@@ -227,8 +220,7 @@ fn plan(view: &View, namespace: &str, change: &OwnershipChange) -> Result<Owners
     ensure_room_for_document(view, &in_force)?;
 
     let mut report = OwnershipEffects::default();
-    let before = items(&in_force);
-    let after = items(&next);
+    let [before, after] = [&in_force, &next].map(|record| items(namespace, record));
     report.changes.extend(before.iter().filter(|item| !after.contains(item)).cloned().map(Change::Removes));
     report.changes.extend(after.iter().filter(|item| !before.contains(item)).cloned().map(Change::Adds));
     if change.ends_team() {
@@ -279,12 +271,8 @@ fn check_existence(namespace: &str, change: &OwnershipChange, is_in_use: bool) -
     Ok(())
 }
 
-/// The settings of a document and of its assignment.
-fn items(document: &wire::Policy) -> Vec<Item> {
-    let assignment = document.assignment.clone().unwrap_or_default();
-    let owners = assignment.owners.iter().map(|owner| format!("owner {owner}"));
-    let quota = (assignment.quota_bytes > 0).then(|| format!("quota {}", size(assignment.quota_bytes)));
-    owners.chain(quota).map(Item::Other).chain(Document::of_record(document.clone()).items().into_values()).collect()
+fn items(namespace: &str, document: &wire::Policy) -> Vec<Item> {
+    Document::of_namespace(namespace, document.clone()).items().into_values().collect()
 }
 
 /// Warnings about the rules that a change does not touch. Fails if a namespace would be given to nobody.
@@ -342,7 +330,7 @@ fn quota_warning(
     }
     let Some(limit) = quota(policy, namespace, next) else { return Ok(None) };
     if limit < assignment.quota_bytes {
-        return Ok(Some(format!("the policy or the document has a lower quota, which counts: {}", size(limit))));
+        return Ok(Some(format!("the settings have a lower limit in `quotas`, which counts: {}", size(limit))));
     }
 
     let used = view.usage(namespace)?.bytes;

@@ -40,6 +40,7 @@ impl AccessManagement<'_> {
             .iter()
             .flat_map(|rule| &rule.users)
             .chain(ignored)
+            .chain(document.assigned.owners.iter().flatten())
             .chain(&document.admins)
             .chain(&document.auditors);
         let names: BTreeSet<&String> = users.chain(document.groups.iter().flat_map(|group| &group.members)).collect();

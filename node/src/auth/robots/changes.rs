@@ -2,8 +2,8 @@
 
 use super::{
     ALLOWED_MAX, Allowed, DAY_MS, IMPORTED_ALLOWED_MAX, LIFE_MS_MAX, Manager, NAME_BYTES_MAX, PREFIX, Robot, Robots,
-    SECRET_PREFIX, end_after, end_of, has_ended, is_full_name, is_of_operator, problems::leaver, short_name, stamp,
-    unknown,
+    SECRET_PREFIX, end_after, end_of, has_ended, is_full_name, is_of_operator, manager::refuse_ownership,
+    problems::leaver, short_name, stamp, unknown,
 };
 use crate::auth::{
     Access,
@@ -19,21 +19,21 @@ use flotilla_proto::{
         namespaces::namespace_of,
     },
     browse::Time,
-    metadata::{ROBOTS_MAX, changes::Change},
+    metadata::{CONFIGURATION_LEVEL, ROBOTS_MAX, changes::Change},
     time,
     wire::metadata as wire,
 };
 use std::collections::{BTreeMap, HashMap};
 
 /// Maximum number of robots in a namespace, so that one team leaves room for the others.
-const NAMESPACE_ROBOTS_MAX: usize = 1_000;
+pub(crate) const NAMESPACE_ROBOTS_MAX: usize = 1_000;
 
 /// The robots that a manager sees, by their full names.
 struct Seen(BTreeMap<String, wire::Robot>);
 
 impl Seen {
     fn read(view: &View, manager: &Manager) -> Result<Self, Error> {
-        Ok(Self(view.robots()?.into_iter().filter(|(_, record)| manager.sees(record)).collect()))
+        Ok(Self(view.robots()?.into_iter().filter(|(name, record)| manager.sees(name, record)).collect()))
     }
 
     /// The full name for a name that may lack its namespace.
@@ -44,7 +44,7 @@ impl Seen {
         match self.0.keys().filter(|full| short_name(full) == name).collect::<Vec<_>>()[..] {
             [] => Err(unknown(name)),
             [full] => Ok(full.clone()),
-            [one, other, ..] => Err(Error::Refused(Refused::Invalid(format!(
+            [one, other, ..] => Err(Error::Refused(Refused::Conflict(format!(
                 "several robots are named {name}: add the namespace, like {one} or {other}"
             )))),
         }
@@ -95,7 +95,7 @@ impl Robots {
         seen.resolve(name)
     }
 
-    /// Creates a robot. That of a user belongs to their team.
+    /// Creates a robot. That of a user belongs to their team, and that of an admin to the namespace in its name, if it has one.
     pub(crate) async fn create(&self, manager: &Manager, asked: CreateRobot) -> Result<Credentials, Error> {
         let CreateRobot { name, allow, life } = asked;
         if !is_full_name(&name) {
@@ -111,6 +111,13 @@ impl Robots {
             refuse!(AlreadyExists, "there is a robot named {name} already: rotate it, or choose another name");
         }
         ensure_room(&view, &full_name)?;
+        let of_namespace = team.is_none() && full_name.contains('/');
+        if of_namespace && view.cluster()?.feature_level < CONFIGURATION_LEVEL {
+            refuse!(
+                Conflict,
+                "this needs feature level {CONFIGURATION_LEVEL}: run `flotillactl cluster upgrade` first"
+            );
+        }
         let receiver = manager.receiver();
         let record = wire::Robot {
             allow: allowed.iter().map(ToString::to_string).collect(),
@@ -118,6 +125,7 @@ impl Robots {
             created_wall: clock::wall_ms(),
             created_by: if manager.user.is_some() { receiver.name.clone() } else { String::new() },
             team,
+            of_namespace,
             ..wire::Robot::default()
         };
         self.give_secret(view, &full_name, seen.has_namesake(&full_name), record, receiver).await
@@ -160,6 +168,11 @@ impl Robots {
         match (&manager.user, &record.team) {
             (None, _) => {}
             (Some(user), Some(team)) => record.team = Some(user.team_after_rotation(team, &allowed)?),
+            // From now on, it has no more than the team of those who hold its secret.
+            (Some(user), None) if record.of_namespace => {
+                user.may_take(&name)?;
+                record.team = Some(user.team_for(&allowed)?);
+            }
             (Some(user), None) => {
                 user.may_take(&name)?;
                 user.may_give(&allowed)?;
@@ -264,15 +277,9 @@ impl Robots {
     ) -> Result<Credentials, Error> {
         let cluster = view.cluster()?;
         let by = receiver.name.clone();
-        let receiver = Some(receiver);
         drop(view);
-        let secret = format!("{SECRET_PREFIX}{}", hex::encode(rand::random::<[u8; 32]>()));
-        let mut stored =
-            wire::RobotSecret { hash: Bytes::copy_from_slice(&hash(&secret)), receiver, ..Default::default() };
-        if record.life_ms > 0 {
-            end_after(&mut stored, record.life_ms, &cluster);
-        }
-        let before = record.secret.replace(stored);
+        let before = record.secret.take();
+        let secret = add_secret(&mut record, receiver, &cluster);
 
         // An error would withhold the new secret, although it is in effect.
         let (stored, lacks_backup) = backup::track_missing(self.set(name, before, Some(record.clone()), &by)).await;
@@ -318,25 +325,37 @@ impl Robots {
     }
 }
 
+/// Gives a record a new secret, and returns that.
+pub(super) fn add_secret(record: &mut wire::Robot, receiver: wire::Receiver, cluster: &wire::Cluster) -> String {
+    let secret = format!("{SECRET_PREFIX}{}", hex::encode(rand::random::<[u8; 32]>()));
+    let hash = Bytes::copy_from_slice(&hash(&secret));
+    let stored = record.secret.insert(wire::RobotSecret { hash, receiver: Some(receiver), ..Default::default() });
+    if record.life_ms > 0 {
+        end_after(stored, record.life_ms, cluster);
+    }
+    secret
+}
+
 /// The full name and the team of a new robot.
 fn place(manager: &Manager, name: &str, allowed: &[Allowed]) -> Result<(String, Option<wire::Team>), Error> {
-    let mut full_name = short_name(name).to_owned();
-    let mut team = None;
-    if let Some(user) = &manager.user {
-        let own = user.team_for(allowed)?;
-        if let Some(namespace) = user.namespace(&own) {
-            full_name = format!("{namespace}/{full_name}");
+    let Some(user) = &manager.user else {
+        if name.contains('/') {
+            refuse_ownership(allowed)?;
         }
-        team = Some(own);
-        user.may_take(&full_name)?;
-    }
+        return Ok((name.to_owned(), None));
+    };
+
+    let team = user.team_for(allowed)?;
+    let short = short_name(name);
+    let full_name = user.namespace(&team).map_or_else(|| short.to_owned(), |namespace| format!("{namespace}/{short}"));
+    user.may_take(&full_name)?;
     if name.contains('/') && name != full_name {
         refuse!(
             Invalid,
             "a robot gets its namespace from the team that creates it, so this one would be {full_name}: leave out the namespace"
         );
     }
-    Ok((full_name, team))
+    Ok((full_name, Some(team)))
 }
 
 fn namespace(name: &str) -> Option<&str> {

@@ -60,7 +60,7 @@ fn lacking(right: Right, entry: &Allowed) -> Error {
 }
 
 /// With the secret of such a robot, an owner who has left the team could make themselves a member again.
-fn refuse_ownership(allowed: &[Allowed]) -> Result<(), Error> {
+pub(super) fn refuse_ownership(allowed: &[Allowed]) -> Result<(), Error> {
     if allowed.iter().any(|entry| entry.rights.contains(&Right::Own)) {
         refuse!(Denied, "only an operator or an admin gets the secret of a robot with the permission `own`");
     }
@@ -117,7 +117,7 @@ impl Manager {
     }
 
     /// The manager as the receiver of a new secret.
-    pub(super) fn receiver(&self) -> wire::Receiver {
+    pub(crate) fn receiver(&self) -> wire::Receiver {
         let admin = self.admin.as_ref().filter(|admin| matches!(admin, Caller::User(_) | Caller::Person(_)));
         let caller = self.user.as_ref().map(|user| &user.caller).or(admin);
         let name = caller.and_then(Caller::name).unwrap_or_default().to_owned();
@@ -140,8 +140,8 @@ impl Manager {
 
         match (&self.user, &robot.team) {
             (None, None) => Ok(None),
-            (Some(user), None) => user.may_give(allowed).map(|()| None),
-            (Some(user), Some(_)) => {
+            (Some(user), None) if !robot.of_namespace => user.may_give(allowed).map(|()| None),
+            (Some(user), _) => {
                 let team = user.team_for(allowed)?;
                 if user.namespace(&team) != name.rsplit_once('/').map(|(namespace, _)| namespace) {
                     refuse!(
@@ -160,10 +160,13 @@ impl Manager {
         }
     }
 
-    pub(super) fn sees(&self, record: &wire::Robot) -> bool {
+    pub(super) fn sees(&self, name: &str, record: &wire::Robot) -> bool {
         let Some(user) = &self.user else { return true };
         match &record.team {
             Some(team) => team.repositories.iter().all(|pattern| user.manages(pattern)),
+            None if record.of_namespace => {
+                name.rsplit_once('/').is_some_and(|(namespace, _)| user.manages(&format!("{namespace}/**")))
+            }
             None => {
                 record.allow.iter().all(|text| Allowed::parse(text).is_ok_and(|entry| user.manages(&entry.pattern)))
             }

@@ -122,7 +122,7 @@ impl Robots {
     pub(crate) async fn expiring(&self, manager: &Manager) -> Result<Vec<String>, Error> {
         let view = self.records.view().await?;
         let mono = view.mono()?;
-        let robots = view.robots()?.into_iter().filter(|(_, record)| manager.sees(record));
+        let robots = view.robots()?.into_iter().filter(|(name, record)| manager.sees(name, record));
         Ok(robots.filter_map(|(name, record)| ending(&name, &record, mono)).collect())
     }
 

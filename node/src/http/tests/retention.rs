@@ -188,7 +188,7 @@ async fn a_quota_counts_what_images_reference() {
     denied(cluster.send(Method::PUT, &by_digest, &fields, index.clone()).await);
     let undelete = json!({"references": [digest_of(index.as_bytes()).to_string()]}).to_string();
     let results = cluster.by("ann", Method::POST, "/api/v1/undelete/pay/api", &undelete).await.json();
-    assert_eq!(results["results"][0]["error"]["code"], "DENIED");
+    assert_eq!(results["results"][0]["error"]["code"], "QUOTA_EXCEEDED");
     cluster.operator().delete_repository("pay").await.unwrap();
     cluster.send(Method::PUT, &by_digest, &fields, index).await.expect(201);
     assert_eq!(used().await, 302);

@@ -156,10 +156,15 @@ fn note_pull(
     manifest: &Manifest,
     response: &Response<Body>,
 ) {
+    let pulls = request.http_server.registry().pulls();
+    let is_download = request.head.method == http::Method::GET && response.status() == StatusCode::OK;
+    if is_download {
+        pulls.note_download(grant, manifest.digest, request.caller);
+    }
     if is_use(request, grant) {
-        request.http_server.registry().pulls().note(grant, manifest.digest);
-        if request.head.method == http::Method::GET && response.status() == StatusCode::OK {
-            request.http_server.registry().pulls().count(grant, manifest);
+        pulls.note(grant, manifest.digest);
+        if is_download {
+            pulls.count(grant, manifest);
         }
     }
     if response.status() == StatusCode::OK {

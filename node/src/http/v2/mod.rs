@@ -18,6 +18,7 @@ use super::http_server::HttpServer;
 use super::ollama;
 use super::origin::Origin;
 use super::request_info;
+use super::route::is_read;
 use crate::{
     auth::{Caller, Grant, Kind, Listing, Pull},
     proxy::{Image, Proxy},
@@ -43,7 +44,6 @@ pub(crate) async fn answer(
     origin: &Origin<'_>,
 ) -> Result<Response<Body>, Error> {
     let request = Context { http_server, head, body, caller, origin, endpoint, image };
-    let is_head = head.method == Method::HEAD;
     if endpoint.repository().is_none() && !http_server.admits(head, caller) {
         return Err(Error::Unauthenticated);
     }
@@ -55,10 +55,37 @@ pub(crate) async fn answer(
     {
         http_server.registry().check_local(image.repository())?;
     }
+
+    let answer = dispatch(&request).await;
+    // A rename is only looked for after a miss, so other pulls cost nothing more. A list of referrers is never missing.
+    let is_miss = answer.is_err() || matches!(endpoint, Endpoint::Referrers(..));
+    if is_miss && image.is_none() && is_read(&head.method) {
+        return Box::pin(follow_rename(request, answer)).await;
+    }
+    answer
+}
+
+/// Answers a read of a former name from the renamed repository, and with its permissions. Otherwise the `first` answer stands.
+async fn follow_rename(request: Context<'_>, first: Result<Response<Body>, Error>) -> Result<Response<Body>, Error> {
+    let mut endpoint = request.endpoint.clone();
+    let Some(name) = endpoint.repository_mut() else { return first };
+    let Some(present) = request.http_server.registry().renamed(name) else { return first };
+    *name = present;
+
+    match (first, dispatch(&Context { endpoint: &endpoint, ..request }).await) {
+        // The second refusal would tell the new name to a stranger.
+        (Err(first @ Error::Denied(_)), Err(Error::Denied(_))) => Err(first),
+        (_, second) => second,
+    }
+}
+
+async fn dispatch(request: &Context<'_>) -> Result<Response<Body>, Error> {
+    let Context { http_server, head, origin, caller, endpoint, .. } = *request;
+    let is_head = head.method == Method::HEAD;
     match (endpoint, &head.method) {
         (Endpoint::Base, &Method::GET | &Method::HEAD) => Ok(base::get()),
 
-        (Endpoint::Catalog, &Method::GET | &Method::HEAD) => tags::catalog(&request).await,
+        (Endpoint::Catalog, &Method::GET | &Method::HEAD) => tags::catalog(request).await,
 
         (Endpoint::Discover(name), &Method::GET | &Method::HEAD) => {
             if let Some(name) = name {
@@ -68,32 +95,32 @@ pub(crate) async fn answer(
         }
 
         (Endpoint::Referrers(name, digest), &Method::GET | &Method::HEAD) => {
-            referrers::list(&request, name, *digest).await
+            referrers::list(request, name, *digest).await
         }
 
-        (Endpoint::Tags(name), &Method::GET | &Method::HEAD) => tags::list(&request, name).await,
+        (Endpoint::Tags(name), &Method::GET | &Method::HEAD) => tags::list(request, name).await,
 
         (Endpoint::Manifest(name, reference), &Method::GET | &Method::HEAD) => {
-            manifests::get(&request, name, reference, is_head).await
+            manifests::get(request, name, reference, is_head).await
         }
-        (Endpoint::Manifest(name, reference), &Method::PUT) => manifests::put(&request, name, reference).await,
-        (Endpoint::Manifest(name, reference), &Method::DELETE) => manifests::delete(&request, name, reference).await,
+        (Endpoint::Manifest(name, reference), &Method::PUT) => manifests::put(request, name, reference).await,
+        (Endpoint::Manifest(name, reference), &Method::DELETE) => manifests::delete(request, name, reference).await,
 
         (Endpoint::Blob(name, digest), &Method::GET | &Method::HEAD) => {
-            let mut response = blobs::get(&request, name, *digest, is_head).await?;
+            let mut response = blobs::get(request, name, *digest, is_head).await?;
             if !is_head && ollama::asks_for_location(&head.headers) {
                 Box::pin(ollama::add_location(http_server, origin, caller, (name, *digest), &mut response)).await?;
             }
             Ok(response)
         }
-        (Endpoint::Blob(name, digest), &Method::DELETE) => blobs::delete(&request, name, *digest).await,
+        (Endpoint::Blob(name, digest), &Method::DELETE) => blobs::delete(request, name, *digest).await,
 
-        (Endpoint::Uploads(name), &Method::POST) => uploads::open(&request, name).await,
+        (Endpoint::Uploads(name), &Method::POST) => uploads::open(request, name).await,
 
-        (Endpoint::Upload(name, id), &Method::GET | &Method::HEAD) => uploads::status(&request, name, *id).await,
-        (Endpoint::Upload(name, id), &Method::PATCH) => uploads::write(&request, name, *id).await,
-        (Endpoint::Upload(name, id), &Method::PUT) => uploads::finish(&request, name, *id).await,
-        (Endpoint::Upload(name, id), &Method::DELETE) => uploads::cancel(&request, name, *id).await,
+        (Endpoint::Upload(name, id), &Method::GET | &Method::HEAD) => uploads::status(request, name, *id).await,
+        (Endpoint::Upload(name, id), &Method::PATCH) => uploads::write(request, name, *id).await,
+        (Endpoint::Upload(name, id), &Method::PUT) => uploads::finish(request, name, *id).await,
+        (Endpoint::Upload(name, id), &Method::DELETE) => uploads::cancel(request, name, *id).await,
 
         (endpoint, _) => Err(Error::Method { allow: endpoint.methods() }),
     }

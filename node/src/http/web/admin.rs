@@ -207,7 +207,13 @@ impl Page<'_> {
         let copy_of = self.number("version").ok().filter(|version| *version != present.version);
         let history = self.ask(GetPolicyHistory { text_of: copy_of }).await?;
 
-        let mut draft = Draft { text: present.text, replaces: present.version, copy_of, mistakes: Vec::new() };
+        let mut draft = Draft {
+            text: present.text,
+            replaces: present.version,
+            copy_of,
+            mistakes: Vec::new(),
+            managed_in: present.managed_in,
+        };
         if copy_of.is_some() {
             let earlier = history.iter().find_map(|version| version.text.as_deref());
             let earlier = earlier.ok_or(Error::Parameter("this version is not in the policy history"))?;
@@ -219,8 +225,13 @@ impl Page<'_> {
     /// Whatever fails, the answer has the editor with the text that was sent.
     async fn change_policy(&self) -> Answer {
         let text = self.form.get("text").unwrap_or_default().replace("\r\n", "\n");
-        let mut draft =
-            Draft { text: text.clone(), replaces: self.number("version")?, copy_of: None, mistakes: Vec::new() };
+        let mut draft = Draft {
+            text: text.clone(),
+            replaces: self.number("version")?,
+            copy_of: None,
+            mistakes: Vec::new(),
+            managed_in: None,
+        };
         let error = match self.field("action").as_str() {
             "apply" => match self
                 .ask(ApplyPolicy { text, replaces: draft.replaces, removes: self.number("removes").ok() })

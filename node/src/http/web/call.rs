@@ -31,8 +31,9 @@ use crate::{
 use bytes::Bytes;
 use flotilla_base::config::address;
 use flotilla_proto::{
+    admin::pullers::{ListPullers, Pullers},
     admin::requests::{DeleteImage, Undelete},
-    browse::Order,
+    browse::{Image, Order},
     oci::{Digest, Reference, RepositoryName},
 };
 use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
@@ -165,7 +166,8 @@ impl<'a> Call<'a> {
                 let grant = self.grant(caller, &name)?;
                 let sees_former_images = self.former_images_grant(caller, &name).is_ok();
                 let found = browser.image(&grant, &reference, platform, everything, sees_former_images).await?;
-                show(caller, frame, found, image::page)
+                let pullers = if frame.is_some() { self.pullers(caller, &found).await } else { None };
+                show(caller, frame, found, move |frame, found| image::page(frame, found, pullers.as_ref()))
             }
             Read::Deletion(name) => {
                 let grant = self.former_images_grant(caller, &name)?;
@@ -193,6 +195,12 @@ impl<'a> Call<'a> {
         Ok(browser.finish(write).await?)
     }
 
+    /// `None` if the caller may not see them.
+    async fn pullers(&self, caller: &Caller, image: &Image) -> Option<Pullers> {
+        let request = ListPullers { image: format!("{}@{}", image.repository, image.digest) };
+        self.web.admin.call_from_route(self.user(caller, None), Invocation::of(request)).await.ok()
+    }
+
     /// Answers with a manifest or a blob.
     pub(super) async fn stored(
         &self,
@@ -206,6 +214,7 @@ impl<'a> Call<'a> {
         let manifest = browser.manifest_body(&grant, digest).await?;
         if let Some(body) = &manifest {
             self.http_server.admit((caller, self.origin), &grant, (digest, body)).await?;
+            self.http_server.registry().pulls().note_download(&grant, digest, caller);
         }
         if let Form::Page = form {
             let (document, frame, name) =

@@ -202,3 +202,40 @@ impl Page<'_> {
         Ok(Box::new(write))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{fs, path::Path};
+
+    fn references(value: &Value) -> Vec<&str> {
+        match value {
+            Value::Object(fields) => fields.values().flat_map(references).chain(value["$ref"].as_str()).collect(),
+            Value::Array(items) => items.iter().flat_map(references).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    #[test]
+    fn the_openapi_document_of_the_manual_is_fresh() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/openapi.yaml");
+        let document = serde_yaml_ng::to_string(&*OPENAPI).unwrap();
+        let text = format!("# Generated. Every node serves the same document at /api/v1/openapi.json.\n{document}");
+        if std::env::var_os("FLOTILLA_WRITE_DOCS").is_some() {
+            fs::write(&path, &text).unwrap();
+        }
+        assert!(fs::read_to_string(&path).unwrap() == text, "run with FLOTILLA_WRITE_DOCS=1");
+    }
+
+    #[test]
+    fn each_reference_has_its_target_and_each_path_its_subject() {
+        let all = references(&OPENAPI);
+        assert!(all.len() > 500);
+        for reference in all {
+            assert!(OPENAPI.pointer(&reference[1..]).is_some(), "{reference}");
+        }
+        for (path, methods) in OPENAPI["paths"].as_object().unwrap() {
+            assert!(methods.as_object().unwrap().values().all(|method| method["tags"][0].is_string()), "{path}");
+        }
+    }
+}

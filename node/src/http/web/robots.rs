@@ -9,7 +9,7 @@ use super::{
     ui::AUTH,
 };
 use crate::{
-    admin::{self, Handler, Invocation},
+    admin::{self, Handler, Invocation, User},
     auth::{
         Caller, NotVerified, Obstacle, Role,
         robots::{Manager, Robots},
@@ -165,7 +165,10 @@ impl Call<'_> {
     ) -> Result<T, Error> {
         let invocation = Invocation::of(request);
         let user = self.confirmed_user(caller, &invocation.operation, auth).await?;
-        self.web.admin.call_from_route(user, invocation).await.map_err(|error| match error {
+        // At `/api/v1/robots`, an admin who has `manage` acts for a team.
+        let acts_as_admin = user.role == Role::Admin && (auth == AUTH || !user.policy.manages(caller));
+        let role = if acts_as_admin { Role::Admin } else { Role::User };
+        self.web.admin.call_from_route(User { role, ..user }, invocation).await.map_err(|error| match error {
             admin::Error::Forbidden(_) => Error::NoManager,
             error => http_error(error, Obstacle::to_string),
         })

@@ -1,6 +1,7 @@
 //! The policy: its text, the plan of a change, and its earlier versions.
 
 use super::AdminPage;
+use crate::ui::words::managed_notice;
 use crate::{
     auth::plan::DocumentPlan,
     ui::{plan, sentences, words::ago},
@@ -17,6 +18,8 @@ pub(crate) struct Draft {
     /// Set if the text is that of an earlier version.
     pub(crate) copy_of: Option<u64>,
     pub(crate) mistakes: Vec<ValidationError>,
+    /// The place of the file from which the policy is managed.
+    pub(crate) managed_in: Option<String>,
 }
 
 impl AdminPage<'_> {
@@ -30,6 +33,7 @@ impl AdminPage<'_> {
             @for ValidationError { place, problem, fix } in &draft.mistakes {
                 p.note.bad role="alert" { (sentences::message(self.frame, &format!("{place}: {problem}; {fix}"))) }
             }
+            (managed_notice(draft.managed_in.as_deref()))
             @if let Some(version) = draft.copy_of { p.note.warn { "You are viewing version " (version) ", which is not the active policy." } }
             div.two {
                 (self.form("card text", &[("version", &draft.replaces.to_string())], &editor))

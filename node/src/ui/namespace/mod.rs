@@ -14,6 +14,7 @@ use super::{
     frame::{alert, quota_warning, tab},
     words::{ago, quota_size, usage_size},
 };
+use crate::ui::words::managed_notice;
 use flotilla_proto::admin::{
     access::Robot,
     accounts::AccessList,
@@ -103,6 +104,7 @@ impl Page<'_> {
             nav.tabs aria-label="Settings" { @for (one, _, text) in TABS { (tab(text, &frame.path(&one.path(name)), one == self.tab)) } }
             (alert(frame, failure))
             @if let Some(suspension) = &settings.suspension { p.note.warn { (suspension) } }
+            (managed_notice(settings.managed_in.as_deref()))
             (quota_warning(settings.used, settings.quota))
             @if has_forms && settings.text.lines().any(|line| line.trim_start().starts_with('#') || line.contains(" # ")) {
                 p.note.warn { "These settings were applied from a file with comments. Saving changes here removes the comments." }

@@ -8,6 +8,8 @@ mod request;
 mod words;
 mod worker;
 
-pub(crate) use request::{Notifier, Receiver, allowed_hosts, has_lost_secrets, target, usable_url};
+pub(crate) use request::{
+    Notifier, Receiver, allowed_hosts, has_lost_secrets, has_secrets_of, payload, target, usable_url,
+};
 pub(crate) use words::{author, class, sentence};
 pub(crate) use worker::Dispatcher;

@@ -13,9 +13,11 @@ use crate::{
 use bytes::Bytes;
 use flotilla_metadata::{self as metadata, View, clock};
 use flotilla_proto::{
+    admin::namespaces::HarborFormat,
     admin::namespaces::{AddWebhook, EVENTS},
     metadata::secret::is_erased,
     oci::RepositoryName,
+    oci::Tag,
     wire::metadata as wire,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
@@ -62,19 +64,49 @@ pub(crate) fn target(asked: &AddWebhook, added_by: String, hosts: &[String]) -> 
     if authorization.len() > SECRET_BYTES_MAX || HeaderValue::from_str(authorization).is_err() {
         return Err("the value of Authorization must be one line of at most 2 KiB".to_owned());
     }
-    if !asked.events.iter().all(|event| EVENTS.contains(&event.as_str())) {
-        return Err(format!("the events are {}", EVENTS.join(", ")));
-    }
     Ok(wire::WebhookTarget {
         id: new_id(),
         origin: url.origin().ascii_serialization(),
         url: String::from(url).into(),
         authorization: authorization.to_owned().into(),
-        chat: asked.chat,
-        harbor_format: None,
         added_by,
-        events: BTreeSet::from_iter(&asked.events).into_iter().cloned().collect(),
+        ..payload(asked)?
     })
+}
+
+/// Checks the name of a webhook, and returns a record that has only its format and its events.
+pub(crate) fn payload(asked: &AddWebhook) -> Result<wire::WebhookTarget, String> {
+    if asked.name.parse::<Tag>().is_err() {
+        return Err("the name of a webhook has up to 128 letters, digits and `._-`, like team-chat".to_owned());
+    }
+    let mut events = BTreeSet::from_iter(asked.events.iter().map(String::as_str));
+    if asked.format.is_some() {
+        if asked.chat {
+            return Err("a webhook sends either chat messages or one of Harbor's formats".to_owned());
+        }
+        if !events.iter().all(|event| HarborFormat::EVENTS.contains(event)) {
+            return Err("Harbor's formats support only the events push and delete".to_owned());
+        }
+        if events.is_empty() {
+            events.extend(HarborFormat::EVENTS);
+        }
+    }
+    if !events.iter().all(|event| EVENTS.contains(event)) {
+        return Err(format!("the events are {}", EVENTS.join(", ")));
+    }
+
+    let harbor_format = asked.format.map(|format| match format {
+        HarborFormat::Default => wire::HarborFormat::Default.into(),
+        HarborFormat::CloudEvents => wire::HarborFormat::CloudEvents.into(),
+    });
+    let events = events.into_iter().map(str::to_owned).collect();
+    Ok(wire::WebhookTarget { chat: asked.chat, harbor_format, events, ..Default::default() })
+}
+
+/// True if the record has the URL and the header `Authorization` of the request.
+pub(crate) fn has_secrets_of(target: &wire::WebhookTarget, asked: &AddWebhook) -> bool {
+    let authorization = asked.authorization.as_ref().map_or("", |value| value.0.trim());
+    Url::parse(asked.url.0.trim()).is_ok_and(|url| target.url == url.as_str()) && target.authorization == authorization
 }
 
 /// True after a restore, because the archive has no secrets.

@@ -75,6 +75,16 @@ RemoveUser: [admin, {name: none}]
 ImportUsers: [admin, {htpasswd: ""}]
 EditRobot: [manage, {name: none}]
 ListExpiringRobots: [manage | audit, {}]
+ExportConfiguration: [audit, {}]
+PlanConfiguration: [audit, {files: {}}]
+ApplyConfiguration: [admin, {files: {}, plan: ""}]
+ListRemotes: [audit, {}]
+SetRemote: [admin, {kind: upstream, settings: {}}]
+DeleteRemote: [admin, {kind: upstream, name: none}]
+RenameRepository: [admin, {from: pay/none, to: pay/new}]
+RenameNamespace: [admin, {from: none, to: new}]
+ListPullers: [own | audit, {image: "pay/api:v1"}]
+ListRunningImages: [audit, {source: none}]
 ListAccess: [own | audit, {repository: pay/api}]
 Rollback: [push, {repository: pay/api, tag: none, from: "", to: ""}]
 GetRetention: [login list | audit, {}]
@@ -184,12 +194,12 @@ async fn each_operation_and_route_admits_exactly_its_callers() {
             } else {
                 let needs = public[operation][0].as_str().unwrap_or_else(|| panic!("{operation} lacks a row"));
                 let is_met = |needs: &str| needs.split(' ').all(|need| has.split(' ').any(|word| word == need));
-                let statuses: &[u16] = if has.starts_with("admin") || needs.split(" | ").any(is_met) {
-                    &[200, 400, 404, 409]
-                } else {
-                    &[401, 403]
-                };
-                statuses.contains(&status) && !body.contains("invalid request")
+                // An admitted caller can also get 403, from the operation itself.
+                let is_kept_out =
+                    status == 401 || status == 403 && body.contains("this needs ") && !body.contains("not a token");
+                let is_admitted = [200, 400, 403, 404, 405, 409, 412].contains(&status) && !is_kept_out;
+                let may_call = has.starts_with("admin") || needs.split(" | ").any(is_met);
+                (if may_call { is_admitted } else { is_kept_out }) && !body.contains("invalid request")
             };
             let sees_all = has.starts_with("admin") || *has == "audit" || *caller == "observer";
             if !is_right || !sees_all && body.contains("hidden/") {

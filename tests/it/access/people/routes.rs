@@ -39,9 +39,9 @@ const ROWS: &str = r#"
 - [Endpoint::Blob, DELETE /v2/pay/api/blobs/DIGEST, "", delete]
 - [Change::Delete, POST /api/v1/delete/pay/api, '{"references": ["none"]}', delete]
 - [Change::Undelete, POST /api/v1/undelete/pay/api, '{"references": ["none"]}', delete]
-- [RobotAction::All, POST /api/v1/robots, '{"name": "", "allow": []}', manage]
-- [RobotAction::Rotate, POST /api/v1/robots/rotate, '{"name": "none"}', manage]
-- [RobotAction::Delete, POST /api/v1/robots/delete, '{"name": "none"}', manage]
+- [RobotAction::All, POST /api/v1/robots, '{"name": "", "allow": []}', manage | admin]
+- [RobotAction::Rotate, POST /api/v1/robots/rotate, '{"name": "none"}', manage | admin]
+- [RobotAction::Delete, POST /api/v1/robots/delete, '{"name": "none"}', manage | admin]
 - [Target::EndLogin, POST /api/v1/logins/end, '{"id": "none"}', person]
 - [Target::Scan, POST /api/v1/scans, "{}", scan]
 - [Target::Scan, POST /api/v1/scans/pay/api@DIGEST, "{}", scan]
@@ -184,7 +184,9 @@ pub(super) async fn walk(node: &Node, callers: &[Caller<'_>], visitors: &[Caller
             }
 
             let is_met = needs.split(" | ").any(|need| has.split(' ').any(|word| word == need));
-            let is_broken = answer.status.is_server_error() || answer.status == 405;
+            // The node has no cache, which is the answer to an admin who purges it.
+            let lacks_route = answer.status == 405 && path != "/ui/-/admin/cache";
+            let is_broken = answer.status.is_server_error() || lacks_route;
             if is_broken || is_refusal(&answer) == is_met {
                 flaws.push(format!("{variant}, {request} by {caller}: {} {:.200}", answer.status, text(&answer)));
             }

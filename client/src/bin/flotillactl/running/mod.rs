@@ -12,14 +12,21 @@ use crate::{
     output::{self, Table},
 };
 use clap::Subcommand;
-use flotilla_proto::admin::running::{ForgetSource, ListSources, Source};
+use flotilla_proto::admin::running::{ForgetSource, ListRunningImages, ListSources, Source};
 
 #[derive(Subcommand)]
 pub(crate) enum Running {
     Report(Box<report::Arguments>),
-    /// List the sources (clusters and hosts) that report running images
-    #[command(alias = "ls", alias = "status", after_help = "flotillactl running list")]
-    List,
+    /// List the sources (clusters and hosts) that report running images, or the images that one of them runs
+    #[command(
+        alias = "ls",
+        alias = "status",
+        after_help = "flotillactl running list\nflotillactl running list prod-eu"
+    )]
+    List {
+        /// Source name
+        source: Option<String>,
+    },
     /// Remove a decommissioned source, so that its last report no longer protects images
     #[command(after_help = "flotillactl running forget staging")]
     Forget {
@@ -31,7 +38,12 @@ pub(crate) enum Running {
 pub(crate) async fn run(node: &Node, command: Running) -> anyhow::Result<()> {
     match command {
         Running::Report(arguments) => report::run(node, &arguments).await,
-        Running::List => node.show(&node.open()?.ask(ListSources::default()).await?, |sources| list(sources)),
+        Running::List { source: Some(source) } => {
+            node.show(&node.open()?.ask(ListRunningImages { source }).await?, |images| output::lines("", images))
+        }
+        Running::List { source: None } => {
+            node.show(&node.open()?.ask(ListSources::default()).await?, |sources| list(sources))
+        }
         Running::Forget { name } => {
             let mut request = ForgetSource::default();
             request.name.clone_from(&name);

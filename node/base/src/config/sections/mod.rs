@@ -123,6 +123,7 @@ impl Config {
             gc.rehash = gc::Rehash::Off;
             loader.uses("gc.rehash", "off", None);
         }
+        let proxy_section = loader.proxy();
         let is_alone = cluster.as_ref().is_none_or(|cluster| cluster.peers.is_empty());
         let keeps_disk = !is_alone || !storage.driver.is_bucket() || loader.is_written("cluster.datadir");
         let backup = loader.backup(&mut gc, keeps_disk);
@@ -158,7 +159,8 @@ impl Config {
             token,
             workloads,
             health: loader.health(),
-            proxy: loader.proxy(),
+            proxy: (!proxy_section.upstreams.is_empty()).then(|| proxy_section.clone()),
+            proxy_section,
             events: loader.events(
                 &gc,
                 !notifications.endpoints.is_empty(),

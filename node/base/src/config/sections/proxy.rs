@@ -2,6 +2,7 @@
 
 use super::access::is_pattern;
 use crate::config::{
+    Config,
     key::{Key, ignored, keys},
     kind::{Kind, Wrong, is_off, size, wrong},
     load::Loader,
@@ -48,6 +49,18 @@ pub struct Upstream {
 }
 
 impl Upstream {
+    /// Reads an entry of `proxy.upstreams`. Fails with the problem.
+    pub fn read(item: &Value) -> Result<Self, String> {
+        let map = fields(item, &["name", "remoteurl"])?;
+        let name = text(map, "name").map(|name| name.to_ascii_lowercase()).filter(|name| is_name(name));
+        remote(map, name.ok_or("`name` must be a host, like `ghcr.io`")?, "remoteurl")
+    }
+
+    /// The repositories of an upstream begin with its name, without the colon.
+    fn has_name_of(&self, other: &Self) -> bool {
+        self.name.replace(':', "_") == other.name.replace(':', "_")
+    }
+
     /// The host and port of its URL, in lower case.
     pub fn host(&self) -> String {
         authority(&self.url).unwrap_or_default().to_ascii_lowercase()
@@ -149,7 +162,7 @@ impl Kind for Size {
 }
 
 impl Loader {
-    pub(super) fn proxy(&self) -> Option<Proxy> {
+    pub(super) fn proxy(&self) -> Proxy {
         let url: Option<String> = self.read(URL);
         let url = url.as_deref().map(normal);
         let [user, password, file, command] =
@@ -166,12 +179,10 @@ impl Loader {
         let (follow_deletes, mut upstreams) = (self.read("proxy.followdeletes"), self.upstreams());
         if url.is_none() && upstreams.is_empty() {
             if self.get("proxy").and_then(Value::as_object).is_some_and(|section| !section.is_empty()) {
-                self.ignored("proxy", "no effect without `remoteurl` or `upstreams`");
+                self.ignored("proxy", "no effect without `remoteurl` or `upstreams`, here or through the API");
             }
             self.has_no_effect("proxy");
-            return None;
-        }
-        if local.iter().any(|pattern| !is_pattern(pattern)) {
+        } else if local.iter().any(|pattern| !is_pattern(pattern)) {
             self.mistake(LOCAL, "expected patterns of repository names", "write a list like `[team/**, tools]`");
         }
         let default = url.and_then(|url| {
@@ -195,14 +206,12 @@ impl Loader {
             Some(upstreams.len() - 1)
         });
         for (at, upstream) in upstreams.iter().enumerate() {
-            // Their repositories begin with the name, without its colon.
-            let prefix = |upstream: &Upstream| upstream.name.replace(':', "_");
-            if upstreams[..at].iter().any(|other| prefix(other) == prefix(upstream)) {
+            if upstreams[..at].iter().any(|other| other.has_name_of(upstream)) {
                 let problem = format!("there are two upstreams with the name `{}`", upstream.name);
                 self.mistake(UPSTREAMS, problem, "remove one of the two, or use the same `remoteurl` for both");
             }
         }
-        Some(Proxy { upstreams, default, local, aliases, follow_deletes, ttl, recheck, min_age, size })
+        Proxy { upstreams, default, local, aliases, follow_deletes, ttl, recheck, min_age, size }
     }
 
     fn upstreams(&self) -> Vec<Upstream> {
@@ -216,17 +225,26 @@ impl Loader {
             }
         };
         let upstreams = items.iter().enumerate().map(|(n, item)| {
-            let upstream = upstream(item);
+            let upstream = Upstream::read(item);
             upstream.map_err(|why| self.mistake(UPSTREAMS, format!("upstream {n} (from 0): {why}"), form)).ok()
         });
         upstreams.flatten().collect()
     }
 }
 
-fn upstream(item: &Value) -> Result<Upstream, String> {
-    let map = fields(item, &["name", "remoteurl"])?;
-    let name = text(map, "name").map(|name| name.to_ascii_lowercase()).filter(|name| is_name(name));
-    remote(map, name.ok_or("`name` must be a host, like `ghcr.io`")?, "remoteurl")
+impl Config {
+    /// Adds an upstream that is not from the file. Fails with the problem.
+    pub fn add_upstream(&mut self, upstream: Upstream) -> Result<(), String> {
+        let present = &self.proxy.as_ref().unwrap_or(&self.proxy_section).upstreams;
+        if present.iter().any(|other| other.has_name_of(&upstream)) {
+            return Err("the configuration file has an upstream with this name: keep only one of the two".to_owned());
+        }
+        if present.len() >= UPSTREAMS_MAX {
+            return Err(format!("there can be at most {UPSTREAMS_MAX} upstreams"));
+        }
+        self.proxy.get_or_insert_with(|| self.proxy_section.clone()).upstreams.push(upstream);
+        Ok(())
+    }
 }
 
 /// The fields of an element that describes another registry: those of its login, and `own`.

@@ -5,6 +5,7 @@ use super::{
     proxy::{Upstream, fields, remote, text},
 };
 use crate::config::{
+    Config,
     key::{Key, keys},
     kind::{Kind as _, size},
     load::Loader,
@@ -107,6 +108,28 @@ impl Loader {
             }
         }
         rules
+    }
+}
+
+impl ReplicationRule {
+    /// Reads an entry of `replication.rules`. Fails with the problem.
+    pub fn read(item: &Value) -> Result<Self, String> {
+        rule(item)
+    }
+}
+
+impl Config {
+    /// Adds a replication rule that is not from the file. Fails with the problem.
+    pub fn add_replication_rule(&mut self, rule: ReplicationRule) -> Result<(), String> {
+        if self.replication.iter().any(|other| other.remote.name == rule.remote.name) {
+            return Err("the configuration file has a rule with this name: keep only one of the two".to_owned());
+        }
+        if self.replication.len() >= RULES_MAX {
+            return Err(format!("there can be at most {RULES_MAX} replication rules"));
+        }
+        self.events.enabled |= rule.is_push;
+        self.replication.push(rule);
+        Ok(())
     }
 }
 

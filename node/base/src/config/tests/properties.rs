@@ -178,7 +178,12 @@ proptest! {
             };
             prop_assert!(again.loaded.notices.iter().all(is_expected), "{:?} for {page}", again.loaded.notices);
             if !page.contains("***") {
-                prop_assert_eq!(format!("{:?}", again.loaded.config), format!("{:?}", inspected.loaded.config), "{}", &page);
+                // Without an upstream, the section `proxy` gets a notice, and is not printed.
+                let mut config = inspected.loaded.config.clone();
+                if config.proxy.is_none() {
+                    config.proxy_section = again.loaded.config.proxy_section.clone();
+                }
+                prop_assert_eq!(format!("{:?}", again.loaded.config), format!("{config:?}"), "{}", &page);
             }
         }
     }

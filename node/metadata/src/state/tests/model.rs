@@ -353,6 +353,7 @@ impl Model {
             | Command::SetRobot(_)
             | Command::UpdateRobot(_)
             | Command::WarnOfExpiry(_)
+            | Command::ChangeTogether(_)
             | Command::ReferenceForeignLayers(_)
             | Command::RecordSyncedTags(_)
             | Command::SetUsers(_)

@@ -11,6 +11,7 @@ const SECRET: &[(Table, &str)] = &[
     (Table::TokenKey, "TokenKey"),
     (Table::Acme, "AcmeRecord"),
     (Table::Webhook, "Webhook"),
+    (Table::Remote, "Remote"),
 ];
 
 /// The value to archive, with its checksum, if the record contains secrets. They are overwritten with zeros.

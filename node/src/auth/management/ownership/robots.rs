@@ -30,7 +30,8 @@ pub(super) fn affected_robots(view: &View, namespace: &str, change: &OwnershipCh
     let is_inside = |entry: &Allowed| namespace_of(&entry.pattern) == Some(namespace);
     for (name, robot) in view.robots()? {
         let entries = Allowed::of(&robot);
-        let Some(entry) = entries.iter().find(|entry| is_inside(entry)) else { continue };
+        let belongs_here = robot.of_namespace && namespace_of(&name) == Some(namespace);
+        let Some(entry) = entries.iter().find(|entry| belongs_here || is_inside(entry)) else { continue };
 
         let is_only_here = entries.iter().all(is_inside);
         let is_of_team = !robots::is_of_operator(&robot) && (is_only_here || namespace_of(&name) == Some(namespace));

@@ -2,6 +2,7 @@
 //! that undoes an attack revives neither a revoked secret nor anything that the intruder has granted.
 
 use super::{Arc, BlobStore, Config, Moment, Place, Source, drill, is_unrestorable, lines};
+use crate::remotes;
 use crate::{
     auth::{
         Htpasswd, Policy, Users as _,
@@ -15,14 +16,16 @@ use crate::{
     },
 };
 use anyhow::Result;
+use bytes::Bytes;
 use flotilla_client::words::shell_word;
 use flotilla_metadata::{Command, View, clock};
+use flotilla_proto::admin::namespaces::namespace_of;
 use flotilla_proto::{
     metadata::{FULL_ACCESS_LEVELS, MINIMUM_LEVEL},
     wire::metadata as wire,
 };
 use flotilla_raft::offline::Restored;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const REPEAT_REVOCATIONS: &str = "repeat any later revocations";
 
@@ -41,6 +44,9 @@ struct Latest {
     robots: BTreeMap<String, wire::Robot>,
     accounts: BTreeMap<String, wire::Person>,
     local_users: Vec<(String, wire::LocalUser)>,
+    /// The name of each repository, by its id.
+    repositories: BTreeMap<Bytes, String>,
+    replication_rules: BTreeMap<String, wire::Remote>,
 }
 
 /// Removes from the restored `state` all access that is gone at the end of the backup of the cluster at `place`.
@@ -51,7 +57,9 @@ pub(super) async fn keep_revocations(
     place: Place,
     report: &mut Report,
 ) -> Result<()> {
-    let Some(latest) = Latest::read(config, store, place, report).await? else { return Ok(()) };
+    let Some(mut latest) = Latest::read(config, store, place, report).await? else { return Ok(()) };
+    latest.limit_replication(state, report)?;
+    latest.carry_blocks_to_former_names(&state.view()?)?;
     if latest.cluster.access.is_none() {
         return Ok(());
     }
@@ -129,6 +137,12 @@ impl Latest {
                 robots: view.robots()?.into_iter().collect(),
                 accounts: accounts.into_iter().collect(),
                 local_users: view.local_users()?,
+                repositories: view
+                    .repository_records("", None, usize::MAX)?
+                    .into_iter()
+                    .map(|it| (it.id, it.name))
+                    .collect(),
+                replication_rules: view.remotes(wire::RemoteKind::ReplicationRule)?,
             })
         };
         let peek = async {
@@ -153,6 +167,43 @@ impl Latest {
             }
             Err(error) => Err(error.context("cannot look for later revocations: run the restore again")),
         }
+    }
+
+    /// A rule that was deleted or changed later must not send images to its former target again.
+    fn limit_replication(&self, state: &Restored, report: &mut Report) -> Result<()> {
+        let kind = wire::RemoteKind::ReplicationRule;
+        let mut steps = Vec::new();
+        let rules = state.view()?.remotes(kind)?;
+        for (name, rule) in rules {
+            if self.replication_rules.get(&name).is_none_or(|latest| latest.settings != rule.settings) {
+                report
+                    .withheld
+                    .push(format!("replication rule {name}: it is deleted, because it was changed or deleted later"));
+                let deletion = wire::change_step::Kind::SetRemote(remotes::deletion(kind, &name, &rule));
+                steps.push(wire::ChangeStep { kind: Some(deletion) });
+            }
+        }
+        if !steps.is_empty() {
+            state.change(vec![Command::ChangeTogether(wire::ChangeTogether { steps })])?;
+        }
+        Ok(())
+    }
+
+    /// The digests that a namespace has blocked also stay blocked where its repositories were at the restored time.
+    fn carry_blocks_to_former_names(&mut self, restored: &View) -> Result<()> {
+        let mut moves = BTreeSet::new();
+        for repository in restored.repository_records("", None, usize::MAX)? {
+            let later = self.repositories.get(&repository.id).and_then(|name| namespace_of(name));
+            let both = namespace_of(&repository.name).zip(later).filter(|(former, later)| former != later);
+            moves.extend(both.map(|(former, later)| (former.to_owned(), later.to_owned())));
+        }
+
+        let documents = &mut self.permissions.documents;
+        for (former, later) in moves {
+            let Some(trust) = documents.get(&later).and_then(|document| document.trust.clone()) else { continue };
+            documents.entry(former).or_default().trust.get_or_insert_default().blocked.extend(trust.blocked);
+        }
+        Ok(())
     }
 
     fn limit_permissions(&self, config: &Config, state: &Restored, report: &mut Report) -> Result<()> {

@@ -51,7 +51,7 @@ fn only_its_last_use_keeps_a_cached_manifest() {
     scene.wait(1_000);
     let repository = scene.view().repository(&name(0).parse().unwrap()).unwrap().unwrap().id;
     let used = wire::LinkId { repository_id: repository.as_bytes().to_vec().into(), digest: stored(50) };
-    scene.run(Command::UseManifests(wire::UseManifests { manifests: vec![used], pulls: Vec::new() }));
+    scene.run(Command::UseManifests(wire::UseManifests { manifests: vec![used], ..Default::default() }));
     evict(&scene);
     assert!(scene.view().manifest(repository, &digest(50)).unwrap().is_some());
     assert_eq!(counts(&scene), [1, 1, 1]);

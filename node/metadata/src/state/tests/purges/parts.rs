@@ -21,7 +21,7 @@ impl Registry {
         self.pass(1_000);
         let id = self.view().repository(&name(0).parse().unwrap()).unwrap().unwrap().id;
         let pulled = wire::LinkId { repository_id: id.as_bytes().to_vec().into(), digest: stored(manifest) };
-        self.run(Command::UseManifests(wire::UseManifests { manifests: vec![pulled], pulls: Vec::new() }));
+        self.run(Command::UseManifests(wire::UseManifests { manifests: vec![pulled], ..Default::default() }));
     }
 
     /// Purges the index 102, and returns the reasons of the parts that stay.

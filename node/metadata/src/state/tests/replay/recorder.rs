@@ -215,7 +215,7 @@ impl Recorder {
 
     pub(super) fn pull(&mut self, repository: &str, manifest: &Manifest) {
         let pulled = wire::LinkId { repository_id: self.repository_id(repository), digest: manifest.digest() };
-        self.request(Command::UseManifests(wire::UseManifests { manifests: vec![pulled], pulls: Vec::new() }));
+        self.request(Command::UseManifests(wire::UseManifests { manifests: vec![pulled], ..Default::default() }));
     }
 
     /// A `HEAD` that renews the lease of an untagged manifest.

@@ -1,7 +1,17 @@
-# Generated from proto/src/admin/requests.rs. Nodes serve it as a part of openapi.yaml.
+# Generated from proto/src/admin/requests.rs. Nodes serve it together with routes.yaml.
 components:
   schemas:
-    OpAccessEntry:
+    AcceptTag:
+      additionalProperties: false
+      description: Moves a cached tag to its present image at the upstream, without waiting for `proxy.minage`. The answer is the digest.
+      properties:
+        image:
+          description: Like `docker.io/library/alpine:3`.
+          type: string
+      required:
+      - image
+      type: object
+    AccessEntry:
       description: The rights that one rule gives to one caller or group.
       properties:
         display_name:
@@ -42,7 +52,7 @@ components:
       - rights
       - rule
       type: object
-    OpAccessList:
+    AccessList:
       description: Everybody who can reach a repository.
       properties:
         count:
@@ -51,9 +61,9 @@ components:
           minimum: 0
           type: integer
         entries:
-          description: 'At most [`LISTED_MAX`] entries: first the groups, then the robots, then the users.'
+          description: 'At most `LISTED_MAX` entries: first the groups, then the robots, then the users.'
           items:
-            $ref: '#/components/schemas/OpAccessEntry'
+            $ref: '#/components/schemas/AccessEntry'
           type: array
         nested_groups:
           default: false
@@ -75,17 +85,17 @@ components:
       - count
       - notes
       type: object
-    OpAccount:
+    Account:
       description: The account of a person.
       properties:
         blocked:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Start of its block.
         confirmed:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Last time at which its source has accepted it.
         display_name:
@@ -119,13 +129,13 @@ components:
       - former_names
       - state
       type: object
-    OpAccounts:
+    Accounts:
       description: Accounts, by name.
       properties:
         accounts:
-          description: At most [`LISTED_MAX`] of them.
+          description: At most `LISTED_MAX` of them.
           items:
-            $ref: '#/components/schemas/OpAccount'
+            $ref: '#/components/schemas/Account'
           type: array
         count:
           description: Number of all.
@@ -136,13 +146,13 @@ components:
       - accounts
       - count
       type: object
-    OpActivity:
+    Activity:
       description: Who did what in a namespace.
       properties:
         entries:
           description: The newest first.
           items:
-            $ref: '#/components/schemas/OpEntry'
+            $ref: '#/components/schemas/Entry'
           type: array
         next:
           description: Cursor of the next page, if there is one.
@@ -154,7 +164,7 @@ components:
       required:
       - entries
       type: object
-    OpActor:
+    Actor:
       description: Person or component that made a change.
       properties:
         kind:
@@ -168,7 +178,68 @@ components:
       required:
       - kind
       type: object
-    OpAdmission:
+    AddUser:
+      additionalProperties: false
+      description: Creates a local user.
+      properties:
+        force:
+          default: false
+          description: Take the name even if the password file, LDAP or OpenID Connect has it.
+          type: boolean
+        name:
+          default: ''
+          description: The name for logins and in the policy.
+          type: string
+        password:
+          anyOf:
+          - $ref: '#/components/schemas/Password'
+          - type: 'null'
+          default: null
+          description: Without it, a random password is generated and returned.
+        permanent:
+          default: false
+          description: The password works at once. Otherwise the user must replace it first.
+          type: boolean
+      type: object
+    AddWebhook:
+      additionalProperties: false
+      description: Adds a webhook, or replaces one that has lost its URL in a restore.
+      properties:
+        authorization:
+          anyOf:
+          - $ref: '#/components/schemas/Password'
+          - type: 'null'
+          description: Value of the header `Authorization`. It is never shown.
+        chat:
+          default: false
+          description: Send chat messages in place of events.
+          type: boolean
+        events:
+          default: []
+          description: Some of `push`, `delete`, `finding`, `blocked`, `quota`, `retention` and `settings`; empty for all.
+          items:
+            type: string
+          type: array
+        format:
+          anyOf:
+          - $ref: '#/components/schemas/HarborFormat'
+          - type: 'null'
+          description: Send events in one of Harbor's formats, which have only `push` and `delete`.
+        name:
+          description: Name of the webhook.
+          type: string
+        namespace:
+          description: Name of the namespace.
+          type: string
+        url:
+          $ref: '#/components/schemas/Password'
+          description: Address of the receiver. Only its host is ever shown.
+      required:
+      - namespace
+      - name
+      - url
+      type: object
+    Admission:
       description: The answer to a pull by a caller who is not exempt. The greatest value of all platforms counts.
       enum:
       - served
@@ -176,24 +247,110 @@ components:
       - unknown
       - blocked
       type: string
-    OpAttached:
+    AppliedConfiguration:
+      description: The result of an apply.
       properties:
-        artifact_type:
-          type: string
-        digest:
-          type: string
-        kind:
-          type: string
-        sbom:
+        robot_secrets:
+          additionalProperties:
+            $ref: '#/components/schemas/Password'
+          description: The secret of each new robot, by its name. It is never shown again.
+          type: object
+        warning:
+          description: Set if the changes are in effect, but have not reached the metadata backup.
           type:
           - string
           - 'null'
       required:
-      - kind
-      - artifact_type
-      - digest
+      - robot_secrets
       type: object
-    OpAuditMark:
+    ApplyConfiguration:
+      additionalProperties: false
+      description: Makes all changes of a plan at once, or none.
+      properties:
+        files:
+          additionalProperties:
+            type: string
+          description: The text of each file, by its path within the directory.
+          type: object
+        plan:
+          description: The `id` of the plan. If the changes are no longer those, nothing is changed.
+          type: string
+        prune:
+          default: false
+          description: Remove what exists only in the registry.
+          type: boolean
+        removes:
+          description: '`removals.number` of the plan, if it has one.'
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        secrets:
+          additionalProperties:
+            $ref: '#/components/schemas/Password'
+          default: {}
+          description: Secret values, as for the plan.
+          type: object
+        source:
+          default: ''
+          description: Where people find the files, like the URL of a Git repository. The web UI shows it to owners, unless it is empty.
+          type: string
+      required:
+      - files
+      - plan
+      type: object
+    ApplyNamespace:
+      additionalProperties: false
+      description: Replaces the document of a namespace.
+      properties:
+        namespace:
+          description: Name of the namespace.
+          type: string
+        removes:
+          description: '`removals.number` of the plan, if it has one.'
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        replaces:
+          description: The version that it replaces. If another one is in force, nothing changes.
+          format: uint64
+          minimum: 0
+          type: integer
+        text:
+          description: The document as YAML or JSON.
+          type: string
+      required:
+      - namespace
+      - text
+      - replaces
+      type: object
+    ApplyPolicy:
+      additionalProperties: false
+      description: Makes a document the policy.
+      properties:
+        removes:
+          description: Number of tags that it removes, as the plan has said. Needed if that is more than a tenth of all tags.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        replaces:
+          description: The version that it replaces. If another one is in force, nothing changes.
+          format: uint64
+          minimum: 0
+          type: integer
+        text:
+          description: The document.
+          type: string
+      required:
+      - text
+      - replaces
+      type: object
+    AuditMark:
       description: Last line of an audit log that the cluster knows.
       properties:
         hash:
@@ -220,7 +377,7 @@ components:
       - node
       - time
       type: object
-    OpBackups:
+    Backups:
       description: The archive of the metadata and the second store.
       properties:
         failure:
@@ -230,16 +387,37 @@ components:
           - 'null'
         restorable:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: The last moment that can be restored, if there is one.
         second_store:
           anyOf:
-          - $ref: '#/components/schemas/OpSecondStore'
+          - $ref: '#/components/schemas/SecondStore'
           - type: 'null'
           description: The second store, if there is one.
       type: object
-    OpBlockedImage:
+    BlockAccount:
+      additionalProperties: false
+      description: Blocks an account, and ends its logins.
+      properties:
+        account:
+          default: ''
+          description: Its name or its id.
+          type: string
+        ends_secrets:
+          default: false
+          description: Also end the robot secrets that the person has received.
+          type: boolean
+        force:
+          default: false
+          description: Also block a name that neither the cluster nor a source knows.
+          type: boolean
+        reason:
+          default: ''
+          description: A note for other operators.
+          type: string
+      type: object
+    BlockedImage:
       description: A blocked image that runs.
       properties:
         image:
@@ -258,7 +436,7 @@ components:
       - reason
       - runs
       type: object
-    OpBlocks:
+    Blocks:
       description: Images that a new policy would block, and the present one does not.
       properties:
         count:
@@ -279,7 +457,7 @@ components:
       - listed
       - is_complete
       type: object
-    OpBrokenImage:
+    BrokenImage:
       description: An image that lacks a blob.
       properties:
         digest:
@@ -298,13 +476,13 @@ components:
       - digest
       - tags
       type: object
-    OpBrokenImages:
+    BrokenImages:
       description: A page of broken images. It can be empty although others follow.
       properties:
         images:
           description: The images, by repository.
           items:
-            $ref: '#/components/schemas/OpBrokenImage'
+            $ref: '#/components/schemas/BrokenImage'
           type: array
         next:
           description: Cursor of the next page; absent after the last one.
@@ -314,7 +492,7 @@ components:
       required:
       - images
       type: object
-    OpCacheStatus:
+    CacheStatus:
       description: The state of the pull-through cache.
       properties:
         hits:
@@ -337,35 +515,14 @@ components:
         upstreams:
           description: The registries whose images are cached.
           items:
-            $ref: '#/components/schemas/OpUpstreamStatus'
+            $ref: '#/components/schemas/UpstreamStatus'
           type: array
       required:
       - upstreams
       - hits
       - misses
       type: object
-    OpCase:
-      properties:
-        finding:
-          $ref: '#/components/schemas/OpFinding'
-        image:
-          $ref: '#/components/schemas/OpNamed'
-        index:
-          anyOf:
-          - $ref: '#/components/schemas/OpNamed'
-          - type: 'null'
-        repository:
-          type: string
-        state:
-          anyOf:
-          - $ref: '#/components/schemas/OpImageState'
-          - type: 'null'
-      required:
-      - repository
-      - image
-      - finding
-      type: object
-    OpCategory:
+    Category:
       description: One kind of content. A layer that fits several kinds counts for the first.
       properties:
         bytes:
@@ -391,11 +548,11 @@ components:
           description: The name for people.
           type: string
       type: object
-    OpChange:
+    Change:
       description: Who made a change, and when.
       properties:
         by:
-          $ref: '#/components/schemas/OpActor'
+          $ref: '#/components/schemas/Actor'
           description: Person or component; `unknown` if events were off.
         time:
           description: Time in UTC.
@@ -404,7 +561,7 @@ components:
       - by
       - time
       type: object
-    OpChart:
+    Chart:
       description: Files of a chart. Each is cut after 256 KiB.
       properties:
         is_cut:
@@ -423,7 +580,44 @@ components:
       required:
       - is_cut
       type: object
-    OpCollection:
+    CheckAccess:
+      additionalProperties: false
+      description: Asks if a caller has a right.
+      properties:
+        action:
+          description: '`pull`, `push`, `delete`, `manage`, `own`, `scan` or `report`.'
+          type: string
+        groups:
+          default: []
+          description: Groups that its source gives it.
+          items:
+            type: string
+          type: array
+        repository:
+          description: Name of the repository.
+          type: string
+        user:
+          description: Name of a user, `robot:NAME`, `SOURCE:NAME` for a caller from a source, or `$anonymous`.
+          type: string
+      required:
+      - user
+      - repository
+      - action
+      type: object
+    CheckPatterns:
+      additionalProperties: false
+      description: |-
+        Asks for warnings about patterns of repositories that match nothing, although a similar one would. Only the repositories that
+        the caller may list count.
+      properties:
+        repositories:
+          default: []
+          description: Patterns like `pay/**`. The first 100 are checked.
+          items:
+            type: string
+          type: array
+      type: object
+    Collection:
       description: The state of garbage collection.
       properties:
         breaker:
@@ -440,7 +634,7 @@ components:
           minimum: 0
           type: integer
         delays:
-          $ref: '#/components/schemas/OpDelays'
+          $ref: '#/components/schemas/Delays'
           description: The delays.
         mode:
           description: '`on`, `paused` or `verify`.'
@@ -453,7 +647,7 @@ components:
         queues:
           description: The queues.
           items:
-            $ref: '#/components/schemas/OpQueue'
+            $ref: '#/components/schemas/CollectionQueue'
           type: array
         reason:
           description: Reason for the pause, given by an operator or the breaker.
@@ -480,7 +674,39 @@ components:
       - delays
       - queues
       type: object
-    OpComparison:
+    CollectionQueue:
+      description: A queue of garbage collection.
+      properties:
+        due:
+          description: Number of due entries, counted up to the same limit.
+          format: uint64
+          minimum: 0
+          type: integer
+        more:
+          description: True if the limit was reached.
+          type: boolean
+        name:
+          description: Name of the queue.
+          type: string
+        oldest_due_ms:
+          description: Time since the oldest entry became due, in milliseconds; `None` if no entry is due or its time is not recorded.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        waiting:
+          description: Number of entries, counted up to a limit.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - name
+      - waiting
+      - due
+      - more
+      type: object
+    Comparison:
       description: A listing of the store, compared with the breakdown.
       properties:
         listed_bytes:
@@ -505,10 +731,10 @@ components:
           default: []
           description: The listed objects that are in no category, the largest group first.
           items:
-            $ref: '#/components/schemas/OpRemainder'
+            $ref: '#/components/schemas/StorageRemainder'
           type: array
       type: object
-    OpCondemned:
+    Condemned:
       description: Objects of a deleted or replaced blob. They will be deleted from the store; a new push of the digest creates new ones.
       properties:
         age_ms:
@@ -537,112 +763,161 @@ components:
       - left_ms
       - objects
       type: object
-    OpConfig:
+    ConfigurationPlan:
+      description: The differences between the registry and a directory of files.
       properties:
-        command:
-          items:
-            type: string
-          type: array
-        directory:
-          type: string
-        environment:
-          items:
-            type: string
-          type: array
-        labels:
+        changes:
           additionalProperties:
-            type: string
+            items:
+              type: string
+            type: array
+          description: Lines for what comes (`+ …`), goes (`- …`) and is replaced (`~ …`), by file.
           type: object
-        ports:
+        id:
+          description: Stands for these changes.
+          type: string
+        missing_secrets:
+          description: The names of the secrets that an apply needs, and that the request lacks.
           items:
             type: string
           type: array
-        user:
-          type: string
-      required:
-      - command
-      - user
-      - directory
-      - ports
-      - environment
-      - labels
-      type: object
-    OpContent:
-      properties:
-        artifact_type:
-          type: string
-        config:
-          anyOf:
-          - $ref: '#/components/schemas/OpConfig'
-          - type: 'null'
-        config_digest:
-          type:
-          - string
-          - 'null'
-        digest:
-          type: string
-        kind:
-          type: string
-        layer_count:
-          format: uint
-          minimum: 0
-          type: integer
-        layers:
+        mistakes:
+          description: Reasons why the files cannot be applied.
           items:
-            $ref: '#/components/schemas/OpLayer'
+            $ref: '#/components/schemas/FileMistake'
           type: array
-        model:
+        new_robots:
+          description: The robots that are created, and get a secret.
+          items:
+            type: string
+          type: array
+        only_in_registry:
+          additionalProperties:
+            items:
+              type: string
+            type: array
+          description: What exists only in the registry and stays, by the file that would have it. With `prune`, it is among the changes.
+          type: object
+        removals:
           anyOf:
-          - $ref: '#/components/schemas/OpModel'
+          - $ref: '#/components/schemas/Removals'
           - type: 'null'
-        size:
-          format: uint64
-          minimum: 0
-          type: integer
+          description: What retention would remove, if its rules change.
+        warnings:
+          description: Parts that are valid, but probably not meant.
+          items:
+            type: string
+          type: array
       required:
-      - digest
-      - kind
-      - artifact_type
-      - size
-      - layers
-      - layer_count
+      - id
+      - changes
+      - only_in_registry
+      - new_robots
+      - missing_secrets
+      - warnings
+      - mistakes
       type: object
-    OpCounts:
+    ConfirmSite:
+      additionalProperties: false
+      description: Accepts a pairing from an earlier release whose account may not pair sites.
       properties:
-        critical:
-          format: uint64
-          minimum: 0
-          type: integer
-        high:
-          format: uint64
-          minimum: 0
-          type: integer
-        low:
-          format: uint64
-          minimum: 0
-          type: integer
-        medium:
-          format: uint64
-          minimum: 0
-          type: integer
-        unknown:
-          format: uint64
-          minimum: 0
-          type: integer
+        rule:
+          description: Name of the rule, or the id of its pairing.
+          type: string
       required:
-      - critical
-      - high
-      - medium
-      - low
-      - unknown
+      - rule
       type: object
-    OpCoverage:
+    ConfirmWebhook:
+      additionalProperties: false
+      description: Makes the caller responsible for a webhook. That resumes one which is paused because the user who added it has lost their access.
+      properties:
+        name:
+          description: Name of the webhook.
+          type: string
+        namespace:
+          description: Name of the namespace.
+          type: string
+      required:
+      - namespace
+      - name
+      type: object
+    ContentHolder:
+      description: A repository that contains the digest, or did until recently.
+      properties:
+        deleted:
+          description: True if the repository is deleted, and its content is being removed.
+          type: boolean
+        link:
+          anyOf:
+          - $ref: '#/components/schemas/Link'
+          - type: 'null'
+          description: Link to the digest as a blob.
+        manifest:
+          anyOf:
+          - $ref: '#/components/schemas/ManifestHolders'
+          - type: 'null'
+          description: Manifest with the digest.
+        repository:
+          description: Name of the repository.
+          type: string
+        trash:
+          anyOf:
+          - $ref: '#/components/schemas/TrashState'
+          - type: 'null'
+          description: Deleted manifest with the digest, which can be undeleted.
+      required:
+      - repository
+      - deleted
+      type: object
+    Coverage:
       enum:
       - covered
       - endoflife
       - uncovered
       type: string
-    OpCredentials:
+    CreateNamespace:
+      additionalProperties: false
+      description: Creates a namespace whose name is not in use.
+      properties:
+        namespace:
+          description: Name of the namespace.
+          type: string
+        owners:
+          default: []
+          description: Users and `@groups` who get the right `own`. It may be empty if the policy names an owner.
+          items:
+            type: string
+          type: array
+        quota:
+          description: Limit of its size, like `500GiB`. Without it, the default of the policy applies.
+          type:
+          - string
+          - 'null'
+      required:
+      - namespace
+      type: object
+    CreateRobot:
+      additionalProperties: false
+      description: Creates a robot.
+      properties:
+        allow:
+          description: Its rights, like `pay/**:pull,push`.
+          items:
+            type: string
+          type: array
+        life:
+          description: Life of its secret, like `30d`, or `never`; `90d` by default.
+          type:
+          - string
+          - 'null'
+        name:
+          description: Its name. An admin gives it to a team with a name like `pay/ci`.
+          type: string
+      required:
+      - name
+      - allow
+      type: object
+    Credentials:
       description: A robot with its new secret, which is never shown again.
       properties:
         allow:
@@ -651,7 +926,7 @@ components:
             type: string
           type: array
         created:
-          $ref: '#/components/schemas/OpTime'
+          $ref: '#/components/schemas/Time'
           description: Time of its creation.
         created_by:
           description: User who created it; `None` for an operator.
@@ -663,12 +938,12 @@ components:
           type: boolean
         expires:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: End of its secret; `None` if that has no end.
         former_expires:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: End of its former secret, while that works.
         last_used:
@@ -711,7 +986,7 @@ components:
       - expired
       - secret
       type: object
-    OpDay:
+    Day:
       description: One day in UTC.
       properties:
         bytes:
@@ -730,7 +1005,7 @@ components:
           minimum: 0
           type: integer
         start:
-          $ref: '#/components/schemas/OpTime'
+          $ref: '#/components/schemas/Time'
           description: Its start.
       required:
       - start
@@ -738,7 +1013,7 @@ components:
       - pushes
       - pulls
       type: object
-    OpDelays:
+    Delays:
       description: Delays of garbage collection in milliseconds, as replicated in the cluster.
       properties:
         delete_ms:
@@ -773,7 +1048,87 @@ components:
       - sweep_ms
       - untagged_ms
       type: object
-    OpDeleted:
+    DeleteImage:
+      additionalProperties: false
+      description: Deletes a tag, or a manifest with its tags.
+      properties:
+        reference:
+          description: A tag, or the digest of a manifest.
+          type: string
+        repository:
+          description: Name of the repository.
+          type: string
+      required:
+      - repository
+      - reference
+      type: object
+    DeleteNamespace:
+      additionalProperties: false
+      description: Moves the repositories of a namespace to the trash, and deletes its document, robots, webhooks and activity.
+      properties:
+        dry_run:
+          default: false
+          description: Only report what would change.
+          type: boolean
+        force:
+          default: false
+          description: Also if some of its images are reported to run.
+          type: boolean
+        namespace:
+          description: Name of the namespace.
+          type: string
+      required:
+      - namespace
+      type: object
+    DeleteRemote:
+      additionalProperties: false
+      description: Deletes an upstream or a replication rule that was set through the API.
+      properties:
+        kind:
+          $ref: '#/components/schemas/RemoteKind'
+          description: Its kind.
+        name:
+          description: Its name.
+          type: string
+      required:
+      - kind
+      - name
+      type: object
+    DeleteRepository:
+      additionalProperties: false
+      description: Moves a repository with all its content to the trash. A cached one is deleted for good.
+      properties:
+        name:
+          description: Name of the repository.
+          type: string
+      required:
+      - name
+      type: object
+    DeleteRobot:
+      additionalProperties: false
+      description: Deletes a robot.
+      properties:
+        name:
+          description: Its name.
+          type: string
+      required:
+      - name
+      type: object
+    DeleteWebhook:
+      additionalProperties: false
+      description: Deletes a webhook.
+      properties:
+        name:
+          description: Name of the webhook.
+          type: string
+        namespace:
+          description: Name of the namespace.
+          type: string
+      required:
+      - namespace
+      - name
+      type: object
+    Deleted:
       description: |-
         Deleted manifests and tags of a repository that can be undeleted. The lists have a maximum length; `more` is true if one is
         incomplete.
@@ -781,7 +1136,7 @@ components:
         manifests:
           description: Deleted manifests.
           items:
-            $ref: '#/components/schemas/OpDeletedManifest'
+            $ref: '#/components/schemas/DeletedManifest'
           type: array
         more:
           description: True if a list is incomplete.
@@ -789,14 +1144,14 @@ components:
         tags:
           description: Tags that were deleted without their manifest.
           items:
-            $ref: '#/components/schemas/OpDeletedTag'
+            $ref: '#/components/schemas/DeletedTag'
           type: array
       required:
       - manifests
       - tags
       - more
       type: object
-    OpDeletedManifest:
+    DeletedManifest:
       description: A deleted manifest.
       properties:
         at_wall:
@@ -806,7 +1161,7 @@ components:
           minimum: 0
           type: integer
         deletion:
-          $ref: '#/components/schemas/OpChange'
+          $ref: '#/components/schemas/Change'
           description: Its deletion.
         digest:
           description: Digest of the manifest.
@@ -827,11 +1182,11 @@ components:
       - deletion
       - tags
       type: object
-    OpDeletedRepository:
+    DeletedRepository:
       description: A repository in the trash.
       properties:
         deleted:
-          $ref: '#/components/schemas/OpTime'
+          $ref: '#/components/schemas/Time'
           description: Time of its deletion.
         name:
           description: The name that it had.
@@ -852,7 +1207,7 @@ components:
           minimum: 0
           type: integer
         until:
-          $ref: '#/components/schemas/OpTime'
+          $ref: '#/components/schemas/Time'
           description: Time at which it leaves the trash, if garbage collection is on.
       required:
       - name
@@ -862,7 +1217,7 @@ components:
       - until
       - runs
       type: object
-    OpDeletedTag:
+    DeletedTag:
       description: A deleted tag.
       properties:
         at_wall:
@@ -872,7 +1227,7 @@ components:
           minimum: 0
           type: integer
         deletion:
-          $ref: '#/components/schemas/OpChange'
+          $ref: '#/components/schemas/Change'
           description: Its deletion.
         digest:
           description: Digest of its manifest.
@@ -891,14 +1246,14 @@ components:
       - left_ms
       - deletion
       type: object
-    OpDelivery:
+    Delivery:
       description: An attempt to send an event.
       properties:
         accepted:
           description: True if the receiver has accepted it.
           type: boolean
         at:
-          $ref: '#/components/schemas/OpTime'
+          $ref: '#/components/schemas/Time'
           description: Its time.
         event:
           description: The event, in words.
@@ -912,7 +1267,20 @@ components:
       - accepted
       - result
       type: object
-    OpDescription:
+    DescribeNamespaces:
+      additionalProperties: false
+      description: Asks for 100 of the namespaces whose settings the caller may see, by name.
+      properties:
+        cursor:
+          default: ''
+          description: '`next` of the page before; empty for the first.'
+          type: string
+        text:
+          default: ''
+          description: Only names that contain this text.
+          type: string
+      type: object
+    Description:
       description: The description of a repository.
       properties:
         text:
@@ -927,17 +1295,17 @@ components:
       - version
       - text
       type: object
-    OpDetails:
+    Details:
       description: An account with its credentials.
       properties:
         blocked:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Start of its block.
         confirmed:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Last time at which its source has accepted it.
         display_name:
@@ -969,7 +1337,7 @@ components:
         logins:
           description: Its logins. Those of users of the password file are not recorded.
           items:
-            $ref: '#/components/schemas/OpLogin'
+            $ref: '#/components/schemas/Login'
           type: array
         name:
           description: Its name in rules and logs.
@@ -987,7 +1355,7 @@ components:
         secrets:
           description: The robot secrets that the person has received, and that the cluster still has a record of.
           items:
-            $ref: '#/components/schemas/OpReceivedSecret'
+            $ref: '#/components/schemas/ReceivedSecret'
           type: array
         state:
           description: '`active`, `blocked`, `refused`, `unconfirmed` or `released`.'
@@ -1001,11 +1369,51 @@ components:
       - secrets
       - notes
       type: object
-    OpEntry:
+    EditRobot:
+      additionalProperties: false
+      description: Replaces the permissions of a robot. Its secret keeps working.
+      properties:
+        allow:
+          default: []
+          description: All its permissions from now on, like `pay/**:pull,push`.
+          items:
+            type: string
+          type: array
+        name:
+          default: ''
+          description: Its name, like `ci-pay` or `pay/ci`.
+          type: string
+      type: object
+    EmptyTrash:
+      additionalProperties: false
+      description: Empties the trash, and frees the layers that only wait for their deletion. Running images stay.
+      properties:
+        deleted_until:
+          anyOf:
+          - $ref: '#/components/schemas/Time'
+          - type: 'null'
+          default: null
+          description: Anything that was deleted later stays in the trash. After a dry run, send its `Purge::deleted_until`.
+        dry_run:
+          default: false
+          description: Change nothing.
+          type: boolean
+      type: object
+    EndLogins:
+      additionalProperties: false
+      description: Ends logins.
+      properties:
+        which:
+          description: The id of a login, or the name of a caller for all of its logins.
+          type: string
+      required:
+      - which
+      type: object
+    Entry:
       description: An event of a namespace.
       properties:
         at:
-          $ref: '#/components/schemas/OpTime'
+          $ref: '#/components/schemas/Time'
           description: Its time.
         by:
           description: The user or component that caused it.
@@ -1022,14 +1430,14 @@ components:
       - event
       - text
       type: object
-    OpEvent:
+    Event:
       description: A change of the registry's content. Fields that do not apply are absent.
       properties:
         agent:
           description: Start of the header `User-Agent`.
           type: string
         by:
-          $ref: '#/components/schemas/OpActor'
+          $ref: '#/components/schemas/Actor'
           description: Person or component that made the change.
         cursor:
           description: Cursor after this event.
@@ -1097,7 +1505,7 @@ components:
       - id
       - by
       type: object
-    OpEvents:
+    Events:
       description: Stored events after a cursor, oldest first.
       properties:
         cursor:
@@ -1108,11 +1516,11 @@ components:
         events:
           description: The events.
           items:
-            $ref: '#/components/schemas/OpEvent'
+            $ref: '#/components/schemas/Event'
           type: array
         gap:
           anyOf:
-          - $ref: '#/components/schemas/OpGap'
+          - $ref: '#/components/schemas/Gap'
           - type: 'null'
           description: Set if events after the cursor were deleted before the reader got them.
         more:
@@ -1123,54 +1531,45 @@ components:
       - cursor
       - more
       type: object
-    OpFinding:
+    Explain:
+      additionalProperties: false
+      description: Asks for everything that keeps a manifest, a blob or an object of the store.
       properties:
-        fixed:
+        repository:
+          description: Only search this repository.
           type:
           - string
           - 'null'
-        id:
+        what:
+          description: A digest or its beginning, an image like `team/app:v1`, or a key of the store.
           type: string
-        installed:
-          type: string
-        package:
-          type: string
-        seen:
-          anyOf:
-          - $ref: '#/components/schemas/OpTime'
-          - type: 'null'
-        severity:
-          $ref: '#/components/schemas/OpSeverity2'
       required:
-      - id
-      - package
-      - installed
-      - severity
+      - what
       type: object
-    OpFindingGroup:
-      description: A vulnerability or a package, with the images that have it.
+    ExportConfiguration:
+      additionalProperties: false
+      description: Asks for the files that describe the present configuration. They contain no secrets.
+      type: object
+    FileMistake:
+      description: A mistake in a file.
       properties:
-        finding:
-          $ref: '#/components/schemas/OpFinding'
-          description: Its worst matching finding.
-        images:
-          $ref: '#/components/schemas/OpCounts'
-          description: Numbers of its images, by the worst severity that it has in each.
-        name:
-          description: The id or the package.
+        file:
+          description: The path of the file within the directory.
           type: string
-        running:
-          description: Number of these that are reported as running.
-          format: uint64
+        line:
+          description: From 1.
+          format: uint
           minimum: 0
           type: integer
+        message:
+          description: The problem, and how to fix it.
+          type: string
       required:
-      - name
-      - finding
-      - images
-      - running
+      - file
+      - line
+      - message
       type: object
-    OpFleet:
+    Fleet:
       description: The stateless nodes that have recently probed a member. Anybody can send such a report, so it never changes the cluster's health.
       properties:
         nodes:
@@ -1202,48 +1601,17 @@ components:
       - versions
       - outliers
       type: object
-    OpFolder:
+    ForgetSource:
+      additionalProperties: false
+      description: Removes a source with its report.
       properties:
-        more:
-          type: boolean
         name:
+          description: Its name.
           type: string
-        repositories:
-          format: uint
-          minimum: 0
-          type: integer
       required:
       - name
-      - repositories
-      - more
       type: object
-    OpFormer:
-      properties:
-        digest:
-          type: string
-        exists:
-          type: boolean
-        set:
-          $ref: '#/components/schemas/OpStamp'
-      required:
-      - digest
-      - set
-      - exists
-      type: object
-    OpFormerImage:
-      properties:
-        state:
-          anyOf:
-          - $ref: '#/components/schemas/OpImageState'
-          - type: 'null'
-        tags:
-          items:
-            type: string
-          type: array
-      required:
-      - tags
-      type: object
-    OpGap:
+    Gap:
       description: Events that are deleted, because they were too old or needed too much space.
       properties:
         cursor:
@@ -1260,7 +1628,179 @@ components:
       - cursor
       - events
       type: object
-    OpGrouping:
+    GetActivity:
+      additionalProperties: false
+      description: Asks for 100 events of a namespace, newest first.
+      properties:
+        cursor:
+          description: '`next` of the page before.'
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        event:
+          description: Only this kind, like `push`; empty for all.
+          type: string
+        namespace:
+          description: Name of the namespace.
+          type: string
+        text:
+          description: Only events whose author or text contains this, in any letter case.
+          type: string
+      required:
+      - namespace
+      type: object
+    GetAuditMarks:
+      additionalProperties: false
+      description: Asks for the last known line of each audit log.
+      type: object
+    GetCaller:
+      additionalProperties: false
+      description: Asks for the name under which rules know the caller.
+      type: object
+    GetChart:
+      additionalProperties: false
+      description: Asks for the README and the default values of a Helm chart.
+      properties:
+        image:
+          description: The chart, like `charts/api:1.2.0`.
+          type: string
+      required:
+      - image
+      type: object
+    GetCollection:
+      additionalProperties: false
+      description: Asks for the mode, delays and queues of garbage collection.
+      type: object
+    GetDescription:
+      additionalProperties: false
+      description: Asks for the description of a repository.
+      properties:
+        repository:
+          description: Name of the repository.
+          type: string
+      required:
+      - repository
+      type: object
+    GetEvents:
+      additionalProperties: false
+      description: Asks for stored events, at most 1,000 at a time.
+      properties:
+        before:
+          description: With `newest_first`, only events with a lower cursor are returned.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        newest_first:
+          description: Begins with the newest event, and goes back to `since`. For older ones, send the answer's `cursor` as `before`.
+          type: boolean
+        repository:
+          description: Pattern of repository names, like `team/**`; `None` for all.
+          type:
+          - string
+          - 'null'
+        since:
+          description: |-
+            Cursor of the last event that the reader has, a time in UTC like `2026-01-31T08:00`, or an age like `1h`. `None`: the
+            oldest stored event is the first.
+          type:
+          - string
+          - 'null'
+      type: object
+    GetNamespace:
+      additionalProperties: false
+      description: Asks for the document of a namespace, and for what the policy says about it.
+      properties:
+        namespace:
+          description: Name of the namespace.
+          type: string
+      required:
+      - namespace
+      type: object
+    GetOverview:
+      additionalProperties: false
+      description: 'Asks for the overview: of the registry for admins and auditors, and for others of the namespaces that they own.'
+      type: object
+    GetOwnAccess:
+      additionalProperties: false
+      description: Asks for the caller's own groups and rights.
+      type: object
+    GetPolicy:
+      additionalProperties: false
+      description: Asks for the policy.
+      type: object
+    GetPolicyHistory:
+      additionalProperties: false
+      description: Asks for the last 20 versions of the policy, newest first.
+      properties:
+        text_of:
+          default: null
+          description: The version whose text is wanted.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+      type: object
+    GetProxy:
+      additionalProperties: false
+      description: Asks for the state of the pull-through cache.
+      type: object
+    GetReplication:
+      additionalProperties: false
+      description: Asks for the state of all rules.
+      type: object
+    GetRetention:
+      additionalProperties: false
+      description: Asks for the state of retention.
+      type: object
+    GetStatus:
+      additionalProperties: false
+      description: Asks for the state of a node and its cluster.
+      properties:
+        hash:
+          default: false
+          description: Also hash the node's whole state, which reads all of it.
+          type: boolean
+      type: object
+    GetStorage:
+      additionalProperties: false
+      description: |-
+        Asks for the storage breakdown. A node reuses a recent one. In a large registry, computing a new one can take a minute: ask
+        again while the answer is `Storage::pending`.
+      properties:
+        compare:
+          default: false
+          description: Also list the whole store, and name what the breakdown does not explain. That takes one request for every 1,000 objects.
+          type: boolean
+        namespace:
+          default: ''
+          description: List the repositories of this namespace, in place of the namespaces.
+          type: string
+      type: object
+    GetTrash:
+      additionalProperties: false
+      description: Asks for the deleted manifests and tags of a repository that can be restored.
+      properties:
+        repository:
+          description: Name of the repository.
+          type: string
+      required:
+      - repository
+      type: object
+    GetUsage:
+      additionalProperties: false
+      description: Asks for the usage of a namespace and of its parts.
+      properties:
+        path:
+          default: ''
+          description: The namespace; empty for the whole registry.
+          type: string
+      type: object
+    Grouping:
       description: The subject of a row.
       oneOf:
       - const: image
@@ -1272,7 +1812,7 @@ components:
       - const: package
         description: The name of a package.
         type: string
-    OpHarborFormat:
+    HarborFormat:
       description: The payload formats of Harbor's webhooks.
       oneOf:
       - const: default
@@ -1281,212 +1821,86 @@ components:
       - const: cloudevents
         description: Events like `harbor.artifact.pushed`.
         type: string
-    OpHealth:
+    Health:
       description: The cluster, its backups and its other sites.
       properties:
         backups:
-          $ref: '#/components/schemas/OpBackups'
+          $ref: '#/components/schemas/Backups'
           description: The copies of its data.
         replication:
-          $ref: '#/components/schemas/OpReplication'
+          $ref: '#/components/schemas/Replication'
           description: As in `flotillactl replication status`.
         status:
-          $ref: '#/components/schemas/OpStatus'
+          $ref: '#/components/schemas/Status'
           description: As in `flotillactl status`.
       required:
       - status
       - backups
       - replication
       type: object
-    OpHolder:
-      description: A repository that contains the digest, or did until recently.
+    ImportRobot:
+      additionalProperties: false
+      description: |-
+        Creates or updates a robot with the name and the secret that it has at Harbor. The answer is false, and nothing changes, if a
+        robot of this name has got its secret here.
       properties:
-        deleted:
-          description: True if the repository is deleted, and its content is being removed.
+        allow:
+          description: Its rights, like `pay/**:pull,push`.
+          items:
+            type: string
+          type: array
+        dry_run:
+          description: Only check it.
           type: boolean
-        link:
+        expires:
           anyOf:
-          - $ref: '#/components/schemas/OpLink'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
-          description: Link to the digest as a blob.
-        manifest:
-          anyOf:
-          - $ref: '#/components/schemas/OpManifestHolders'
-          - type: 'null'
-          description: Manifest with the digest.
-        repository:
-          description: Name of the repository.
-          type: string
-        trash:
-          anyOf:
-          - $ref: '#/components/schemas/OpTrash'
-          - type: 'null'
-          description: Deleted manifest with the digest, which can be undeleted.
-      required:
-      - repository
-      - deleted
-      type: object
-    OpHolder2:
-      description: The layers of a namespace or a repository, including those of its trash.
-      properties:
-        exclusive_bytes:
-          default: 0
-          description: Bytes that nobody else has. Deleting it frees these.
-          format: uint64
-          minimum: 0
-          type: integer
+          description: End of its secret; `None` if that has no end. `robots.maxlife` of the policy shortens it.
+        hash:
+          $ref: '#/components/schemas/Password'
+          description: The column `secret` of Harbor's table `robot`.
         name:
-          default: ''
-          description: Its name.
+          description: The name with which it logs in, like `robot$pay+ci`.
           type: string
-        shared_bytes:
-          default: 0
-          description: Bytes that another namespace or repository has, too.
-          format: uint64
-          minimum: 0
-          type: integer
-      type: object
-    OpImage:
-      properties:
-        annotations:
-          additionalProperties:
-            type: string
-          type: object
-        attached:
-          items:
-            $ref: '#/components/schemas/OpAttached'
-          type: array
-        content:
-          anyOf:
-          - $ref: '#/components/schemas/OpContent'
-          - type: 'null'
-        digest:
-          type: string
-        former_images:
-          additionalProperties:
-            $ref: '#/components/schemas/OpFormerImage'
-          default: {}
-          type: object
-        history:
-          default: []
-          items:
-            $ref: '#/components/schemas/OpFormer'
-          type: array
-        indexes:
-          items:
-            $ref: '#/components/schemas/OpNamed'
-          type: array
-        kept:
-          anyOf:
-          - $ref: '#/components/schemas/OpKept'
-          - type: 'null'
-        media_type:
-          type: string
-        platforms:
-          items:
-            $ref: '#/components/schemas/OpPlatform'
-          type: array
-        pulled:
-          anyOf:
-          - $ref: '#/components/schemas/OpTime'
-          - type: 'null'
-        pushed:
-          $ref: '#/components/schemas/OpStamp'
-        repository:
-          type: string
-        runs:
-          default: []
-          items:
-            type: string
-          type: array
-        state:
-          anyOf:
-          - $ref: '#/components/schemas/OpImageState'
-          - type: 'null'
-        subject:
-          anyOf:
-          - $ref: '#/components/schemas/OpNamed'
-          - type: 'null'
-        tag:
+        namespace:
+          description: |-
+            The namespace of its project, whose owners can then manage it. It can have no rights elsewhere. `None` for a system
+            robot, which only operators and admins manage.
           type:
           - string
           - 'null'
-        tag_count:
-          format: uint64
-          minimum: 0
-          type: integer
-        tags:
-          items:
-            type: string
-          type: array
-        trust:
-          anyOf:
-          - $ref: '#/components/schemas/OpTrust'
-          - type: 'null'
+        salt:
+          $ref: '#/components/schemas/Password'
+          description: The column `salt`.
       required:
-      - repository
-      - digest
-      - media_type
-      - pushed
-      - platforms
-      - annotations
-      - attached
-      - tags
-      - tag_count
-      - indexes
+      - name
+      - allow
+      - hash
+      - salt
       type: object
-    OpImageState:
+    ImportUsers:
+      additionalProperties: false
+      description: |-
+        Turns the users of a password file into local users with the same passwords. Existing local users are not changed, except
+        that a hash from Harbor replaces an earlier one from Harbor.
       properties:
-        findings:
-          anyOf:
-          - $ref: '#/components/schemas/OpCounts'
-          - type: 'null'
-        immutable:
+        dry_run:
+          default: false
+          description: Report the result without changing anything.
           type: boolean
-        pull:
-          $ref: '#/components/schemas/OpAdmission'
-        reason:
-          type:
-          - string
-          - 'null'
-        runs:
-          items:
-            type: string
-          type: array
-        scan:
-          anyOf:
-          - $ref: '#/components/schemas/OpScanState'
-          - type: 'null'
-        signed_by:
-          items:
-            type: string
-          type: array
-      required:
-      - pull
-      - signed_by
-      - immutable
-      - runs
+        force:
+          default: false
+          description: Also import names that belong to somebody else in the node's password file, in LDAP or in OpenID Connect.
+          type: boolean
+        htpasswd:
+          $ref: '#/components/schemas/Password'
+          default: ''
+          description: |-
+            The content of a file that `htpasswd -B` has written. A line can also have a hash from Harbor, as a PHC string like
+            `$pbkdf2-sha256$i=4096$SALT$HASH`.
       type: object
-    OpImages:
-      properties:
-        images:
-          items:
-            $ref: '#/components/schemas/OpSummary'
-          type: array
-        next:
-          type:
-          - string
-          - 'null'
-        order:
-          $ref: '#/components/schemas/OpOrder'
-        repository:
-          $ref: '#/components/schemas/OpRepository'
-      required:
-      - repository
-      - images
-      - order
-      type: object
-    OpImportedUsers:
+    ImportedUsers:
       description: The result of an import.
       properties:
         existing:
@@ -1508,38 +1922,22 @@ components:
             type: string
           type: array
       type: object
-    OpItem:
-      description: A tag, a manifest or a repository that is not as at the source.
+    Inspect:
+      additionalProperties: false
+      description: Asks for the description of an image.
       properties:
-        name:
-          description: Its name in this registry.
+        image:
+          description: The image, like `team/app:v1`.
           type: string
-        reason:
-          description: The reason.
-          type: string
-        state:
-          description: '`failing`, `held` or `reported`.'
-          type: string
+        platform:
+          description: Digest of the manifest of an index to describe; `None` for its first platform.
+          type:
+          - string
+          - 'null'
       required:
-      - name
-      - state
-      - reason
+      - image
       type: object
-    OpKept:
-      properties:
-        immutable:
-          type: boolean
-        reason:
-          type: string
-        until:
-          anyOf:
-          - $ref: '#/components/schemas/OpTime'
-          - type: 'null'
-      required:
-      - immutable
-      - reason
-      type: object
-    OpKeptLayer:
+    KeptLayer:
       description: A layer of a purged image that something else still holds. It can still be pulled there.
       properties:
         bytes:
@@ -1553,7 +1951,7 @@ components:
           description: Its digest.
           type: string
         holders:
-          $ref: '#/components/schemas/OpNames'
+          $ref: '#/components/schemas/Names'
           default:
             count: 0
             first: []
@@ -1563,7 +1961,7 @@ components:
           description: True if there may be holders that were not found or counted.
           type: boolean
       type: object
-    OpKeptManifest:
+    KeptManifest:
       description: A platform or attachment of a purged image that something else holds.
       properties:
         image:
@@ -1582,7 +1980,7 @@ components:
       - reason
       - lost_tags
       type: object
-    OpLastDrill:
+    LastDrill:
       description: The result of the last `flotilla restore --drill` of one store.
       properties:
         has_passed:
@@ -1601,28 +1999,7 @@ components:
       - wall
       - has_passed
       type: object
-    OpLayer:
-      properties:
-        description:
-          type: string
-        digest:
-          type: string
-        other_repositories:
-          format: uint64
-          minimum: 0
-          type:
-          - integer
-          - 'null'
-        size:
-          format: uint64
-          minimum: 0
-          type: integer
-      required:
-      - digest
-      - size
-      - description
-      type: object
-    OpLink:
+    Link:
       description: A link of a repository to a blob.
       properties:
         lease_ms:
@@ -1646,48 +2023,162 @@ components:
       - references
       - manifests
       type: object
-    OpLogin:
-      description: A login of a workload, or of a user of LDAP or OpenID Connect.
+    ListAccess:
+      additionalProperties: false
+      description: Asks for everybody who can reach a repository.
       properties:
-        began:
-          $ref: '#/components/schemas/OpTime'
-          description: Its start.
-        display_name:
-          description: The name that the OpenID provider shows.
-          type:
-          - string
-          - 'null'
-        expires:
-          $ref: '#/components/schemas/OpTime'
-          description: Its end.
-        groups:
-          description: Groups that the identity token gave to a workload. Empty for a person, whose groups [`TestAccess`] shows.
-          items:
-            type: string
-          type: array
-        id:
-          description: Its id, as in the audit log.
+        repository:
+          default: ''
+          description: Name of the repository. It need not exist.
           type: string
-        kind:
-          $ref: '#/components/schemas/OpLoginKind'
-          default: workload
-          description: Its purpose.
-        refused:
-          description: Reason why it does not work now.
+      type: object
+    ListAccounts:
+      additionalProperties: false
+      description: Asks for accounts.
+      properties:
+        text:
+          default: ''
+          description: Only those whose name or display name contains this text, in any letter case.
+          type: string
+      type: object
+    ListBrokenImages:
+      additionalProperties: false
+      description: Asks for a page of the images that need a suspect blob.
+      properties:
+        cursor:
+          default: ''
+          description: '`next` of the page before; empty for the first.'
+          type: string
+      type: object
+    ListDeletedRepositories:
+      additionalProperties: false
+      description: Asks for the first 10,000 repositories in the trash.
+      properties:
+        name:
+          description: Only those of this name, the last one first.
           type:
           - string
           - 'null'
-        user:
-          description: Name of the caller.
+      type: object
+    ListDifferences:
+      additionalProperties: false
+      description: Asks for all items of a rule that fail, are held, or are reported.
+      properties:
+        rule:
+          description: Name of the rule.
           type: string
       required:
-      - id
-      - user
-      - groups
-      - began
-      - expires
+      - rule
       type: object
-    OpLoginKind:
+    ListExpiringRobots:
+      additionalProperties: false
+      description: Asks for a warning about each of the caller's robots that is in use, and whose secret expires soon or has expired.
+      type: object
+    ListImages:
+      additionalProperties: false
+      description: Asks for the tags of a repository.
+      properties:
+        page:
+          $ref: '#/components/schemas/Page'
+          default:
+            cursor: ''
+            order: pushed
+            text: ''
+          description: The page.
+        repository:
+          default: ''
+          description: Name of the repository.
+          type: string
+        signatures:
+          default: false
+          description: Also list the tags under which cosign has attached something to an image.
+          type: boolean
+        untagged:
+          default: false
+          description: In place of the tags, list the manifests that have none and belong to no other manifest.
+          type: boolean
+      type: object
+    ListLogins:
+      additionalProperties: false
+      description: Asks for logins.
+      properties:
+        text:
+          default: ''
+          description: Only those of callers whose name contains this text.
+          type: string
+      type: object
+    ListMembers:
+      additionalProperties: false
+      description: Asks for everybody who has access to a repository of a namespace, each with the rule.
+      properties:
+        namespace:
+          default: ''
+          description: Name of the namespace.
+          type: string
+      type: object
+    ListNamespaces:
+      additionalProperties: false
+      description: Asks for the names of the first 10,000 namespaces that the caller owns.
+      type: object
+    ListPullers:
+      additionalProperties: false
+      description: Asks who has pulled an image, or one of its platforms, within the last 90 days.
+      properties:
+        image:
+          description: The image, like `team/app:v1`. It may be in the trash. After a purge, name it by its whole digest.
+          type: string
+      required:
+      - image
+      type: object
+    ListRemotes:
+      additionalProperties: false
+      description: Asks for all upstreams and replication rules.
+      type: object
+    ListRepositories:
+      additionalProperties: false
+      description: Asks for repositories.
+      properties:
+        page:
+          $ref: '#/components/schemas/Page'
+          default:
+            cursor: ''
+            order: pushed
+            text: ''
+          description: The page.
+      type: object
+    ListRobots:
+      additionalProperties: false
+      description: Asks for all robots.
+      type: object
+    ListRunningImages:
+      additionalProperties: false
+      description: Asks for the images in the last report of a source, as `name:tag` or `name@digest`.
+      properties:
+        source:
+          description: Name of the source.
+          type: string
+      required:
+      - source
+      type: object
+    ListSources:
+      additionalProperties: false
+      description: Asks for the sources of reports.
+      type: object
+    ListUsers:
+      additionalProperties: false
+      description: Asks for all local users.
+      type: object
+    ListWebhooks:
+      additionalProperties: false
+      description: Asks for the webhooks of a namespace.
+      properties:
+        namespace:
+          description: Name of the namespace.
+          type: string
+      required:
+      - namespace
+      type: object
+    LoginKind:
       description: Purpose of a login.
       oneOf:
       - const: workload
@@ -1699,24 +2190,7 @@ components:
       - const: page
         description: For a person on the web page.
         type: string
-    OpLogins:
-      description: Logins, the newest first.
-      properties:
-        count:
-          description: Number of all.
-          format: uint64
-          minimum: 0
-          type: integer
-        logins:
-          description: At most 10,000 of them.
-          items:
-            $ref: '#/components/schemas/OpLogin'
-          type: array
-      required:
-      - logins
-      - count
-      type: object
-    OpManifestHolders:
+    ManifestHolders:
       description: A manifest, and everything that holds it.
       properties:
         held_ms:
@@ -1747,7 +2221,7 @@ components:
           - integer
           - 'null'
         pushed:
-          $ref: '#/components/schemas/OpChange'
+          $ref: '#/components/schemas/Change'
           description: First push.
         referrers:
           description: Digests of its referrers. They do not hold this manifest.
@@ -1777,7 +2251,7 @@ components:
         tags:
           description: Tags that point to it.
           items:
-            $ref: '#/components/schemas/OpTagHolder'
+            $ref: '#/components/schemas/TagHolder'
           type: array
         untagged_left_ms:
           description: Time until an untagged manifest is checked for deletion, in milliseconds; `None` if it is kept.
@@ -1808,32 +2282,7 @@ components:
       - subject_there
       - referrers
       type: object
-    OpMarks:
-      properties:
-        cached:
-          type: boolean
-        description:
-          type: string
-        kind:
-          type:
-          - string
-          - 'null'
-        newest_tag:
-          type:
-          - string
-          - 'null'
-        public:
-          type: boolean
-        state:
-          anyOf:
-          - $ref: '#/components/schemas/OpImageState'
-          - type: 'null'
-      required:
-      - public
-      - cached
-      - description
-      type: object
-    OpMember:
+    Member:
       description: A member of the cluster.
       properties:
         address:
@@ -1942,7 +2391,7 @@ components:
       - disk_id
       - voter
       type: object
-    OpMistake:
+    Mistake:
       description: A mistake in a document.
       properties:
         fix:
@@ -1959,27 +2408,7 @@ components:
       - problem
       - fix
       type: object
-    OpModel:
-      description: What a machine learning model states about itself. What it does not state is empty.
-      properties:
-        architecture:
-          type: string
-        format:
-          type: string
-        license:
-          type: string
-        parameters:
-          type: string
-        quantization:
-          type: string
-      required:
-      - format
-      - architecture
-      - parameters
-      - quantization
-      - license
-      type: object
-    OpMoment:
+    Moment:
       description: A moment in the history of the cluster.
       properties:
         index:
@@ -1996,18 +2425,7 @@ components:
       - index
       - wall
       type: object
-    OpNamed:
-      properties:
-        digest:
-          type: string
-        tag:
-          type:
-          - string
-          - 'null'
-      required:
-      - digest
-      type: object
-    OpNames:
+    Names:
       description: The beginning of a list.
       properties:
         count:
@@ -2023,22 +2441,7 @@ components:
             type: string
           type: array
       type: object
-    OpNamespace:
-      properties:
-        quota:
-          format: uint64
-          minimum: 0
-          type:
-          - integer
-          - 'null'
-        used:
-          format: uint64
-          minimum: 0
-          type: integer
-      required:
-      - used
-      type: object
-    OpNamespaceChange:
+    NamespaceChange:
       description: The effects of one of these requests, in words.
       properties:
         changes:
@@ -2055,7 +2458,7 @@ components:
       - changes
       - warnings
       type: object
-    OpNamespaceRow:
+    NamespaceRow:
       description: A namespace with its owners.
       properties:
         owners:
@@ -2064,19 +2467,19 @@ components:
             type: string
           type: array
         usage:
-          $ref: '#/components/schemas/OpNamespaceUsage'
+          $ref: '#/components/schemas/NamespaceUsage'
           description: Its name and size.
       required:
       - usage
       - owners
       type: object
-    OpNamespaceTable:
+    NamespaceTable:
       description: One page of namespaces.
       properties:
         namespaces:
           description: Its rows.
           items:
-            $ref: '#/components/schemas/OpNamespaceRow'
+            $ref: '#/components/schemas/NamespaceRow'
           type: array
         next:
           description: The cursor of the next page, if there is one.
@@ -2086,7 +2489,7 @@ components:
       required:
       - namespaces
       type: object
-    OpNamespaceUsage:
+    NamespaceUsage:
       description: The size of a namespace.
       properties:
         growth:
@@ -2113,7 +2516,7 @@ components:
       - used
       - growth
       type: object
-    OpObject:
+    Object:
       description: An object of the store.
       properties:
         age_ms:
@@ -2143,87 +2546,42 @@ components:
       required:
       - state
       type: object
-    OpOrder:
-      description: Order of a list.
-      oneOf:
-      - const: pushed
-        description: By the last push, newest first.
-        type: string
-      - const: name
-        description: By name, in byte order.
-        type: string
-      - const: version
-        description: 'By name, with numbers by their value: `1.2.0` before `1.10.0`.'
-        type: string
-      - const: size
-        description: By size, largest first.
-        type: string
-      - const: pulled
-        description: By the last pull, newest first.
-        type: string
-    OpOrder2:
-      description: An order to a rule.
-      oneOf:
-      - const: pause
-        description: Copy nothing.
-        type: string
-      - const: resume
-        description: End a pause.
-        type: string
-      - additionalProperties: false
-        description: Compare now, and try again what has failed.
-        properties:
-          run:
-            properties:
-              delete:
-                description: Carry out the deletions that are stopped.
-                type: boolean
-              overwrite:
-                description: Replace the tags that are held.
-                type: boolean
-            required:
-            - overwrite
-            - delete
-            type: object
-        required:
-        - run
-        type: object
-    OpOutcome:
+    Outcome:
       enum:
       - passes
       - warns
       - blocks
       type: string
-    OpOverview:
+    Overview:
       description: The overview.
       properties:
         days:
           description: The last 90 days as far as they are recorded, oldest first.
           items:
-            $ref: '#/components/schemas/OpDay'
+            $ref: '#/components/schemas/Day'
           type: array
         growing:
           description: The five that have grown most.
           items:
-            $ref: '#/components/schemas/OpNamespaceUsage'
+            $ref: '#/components/schemas/NamespaceUsage'
           type: array
         health:
           anyOf:
-          - $ref: '#/components/schemas/OpHealth'
+          - $ref: '#/components/schemas/Health'
           - type: 'null'
           description: Only for admins and auditors.
         largest:
           description: The five largest namespaces.
           items:
-            $ref: '#/components/schemas/OpNamespaceUsage'
+            $ref: '#/components/schemas/NamespaceUsage'
           type: array
         nearly_full:
           description: Up to five whose quota is at least 90 % full, the fullest first.
           items:
-            $ref: '#/components/schemas/OpNamespaceUsage'
+            $ref: '#/components/schemas/NamespaceUsage'
           type: array
         security:
-          $ref: '#/components/schemas/OpSecurity'
+          $ref: '#/components/schemas/Security'
           description: Findings and blocked images.
       required:
       - security
@@ -2232,7 +2590,7 @@ components:
       - growing
       - nearly_full
       type: object
-    OpOwnAccess:
+    OwnAccess:
       description: The caller, as the rules see it.
       properties:
         contact:
@@ -2258,7 +2616,7 @@ components:
         rights:
           description: At most 1,000 entries, by pattern.
           items:
-            $ref: '#/components/schemas/OpOwnRights'
+            $ref: '#/components/schemas/OwnRights'
           type: array
         role:
           description: '`admin` or `auditor`, if it has a role.'
@@ -2270,7 +2628,7 @@ components:
       - rights
       - more
       type: object
-    OpOwnRights:
+    OwnRights:
       description: The rights on some repositories, from one source.
       properties:
         contact:
@@ -2294,7 +2652,7 @@ components:
       - rights
       - source
       type: object
-    OpOwnerLimits:
+    OwnerLimits:
       description: The key `owners` of the policy.
       properties:
         exceptions:
@@ -2313,10 +2671,27 @@ components:
       - exceptions
       - webhooks
       type: object
-    OpPassword:
+    Page:
+      additionalProperties: false
+      description: The wanted page of a list. It has at most 100 items.
+      properties:
+        cursor:
+          default: ''
+          description: The value `next` of the page before; empty for the first page.
+          type: string
+        order:
+          $ref: '#/components/schemas/Order'
+          default: pushed
+          description: Order of the list.
+        text:
+          default: ''
+          description: Only names that contain this text.
+          type: string
+      type: object
+    Password:
       description: A password, which is never printed.
       type: string
-    OpPlace:
+    Place:
       description: The kinds of places in which purged content can remain.
       oneOf:
       - const: registry
@@ -2343,12 +2718,12 @@ components:
       - const: adopted_storage
         description: The storage of registry:2, during its adoption.
         type: string
-    OpPlan:
+    Plan:
       description: Effect of a document.
       properties:
         blocks:
           anyOf:
-          - $ref: '#/components/schemas/OpBlocks'
+          - $ref: '#/components/schemas/Blocks'
           - type: 'null'
           description: Images that its trust rules block anew; `None` if these rules do not change.
         changes:
@@ -2357,16 +2732,16 @@ components:
             type: string
           type: array
         is_new:
-          description: True if the document would become a new version; in the answer to [`ApplyPolicy`], if it did.
+          description: True if the document would become a new version; in the answer to `ApplyPolicy`, if it did.
           type: boolean
         mistakes:
           description: Reasons why it cannot be applied.
           items:
-            $ref: '#/components/schemas/OpMistake'
+            $ref: '#/components/schemas/Mistake'
           type: array
         removals:
           anyOf:
-          - $ref: '#/components/schemas/OpRemovals'
+          - $ref: '#/components/schemas/Removals'
           - type: 'null'
           description: Tags that its retention rules remove; `None` if it has no such rules.
         version:
@@ -2386,28 +2761,90 @@ components:
       - warnings
       - mistakes
       type: object
-    OpPlatform:
+    PlanConfiguration:
+      additionalProperties: false
+      description: Asks how the registry differs from a directory of files.
       properties:
-        digest:
-          type: string
-        name:
-          type: string
-        state:
-          anyOf:
-          - $ref: '#/components/schemas/OpImageState'
-          - type: 'null'
+        files:
+          additionalProperties:
+            type: string
+          description: The text of each file, by its path within the directory, like `teams/pay.yml`.
+          type: object
+        prune:
+          default: false
+          description: Remove what exists only in the registry.
+          type: boolean
+        secrets:
+          additionalProperties:
+            $ref: '#/components/schemas/Password'
+          default: {}
+          description: Secret values by names like `webhooks/pay/deploy/url`. Those that are left out stay as they are. Only admins may send any.
+          type: object
       required:
-      - name
-      - digest
+      - files
       type: object
-    OpPolicy:
+    PlanNamespace:
+      additionalProperties: false
+      description: Asks what a document would change in a namespace.
+      properties:
+        namespace:
+          description: Name of the namespace.
+          type: string
+        text:
+          description: The document as YAML or JSON.
+          type: string
+      required:
+      - namespace
+      - text
+      type: object
+    PlanPolicy:
+      additionalProperties: false
+      description: Asks what a document would change.
+      properties:
+        text:
+          description: The document.
+          type: string
+      required:
+      - text
+      type: object
+    PlanTag:
+      additionalProperties: false
+      description: Asks for the state that an image would have under the trust rules of a repository, before a promotion or a rollback.
+      properties:
+        from:
+          description: The image, like `dev/api:v1` or `dev/api@sha256:…`.
+          type: string
+        to:
+          description: Repository and tag, like `prod/api:v1`.
+          type: string
+      required:
+      - from
+      - to
+      type: object
+    PlanTakeover:
+      additionalProperties: false
+      description: Asks what this site's retention would remove if it became the home of a rule's repositories.
+      properties:
+        rule:
+          description: Name of the rule, or the id of its pairing.
+          type: string
+      required:
+      - rule
+      type: object
+    Policy:
       description: The policy in force.
       properties:
         applied:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Time of the last change.
+        managed_in:
+          default: null
+          description: 'Set if `flotillactl config apply` manages it: the place of its file. The next apply discards other changes.'
+          type:
+          - string
+          - 'null'
         text:
           description: The document.
           type: string
@@ -2420,11 +2857,11 @@ components:
       - version
       - text
       type: object
-    OpPolicyVersion:
+    PolicyVersion:
       description: One version of the policy.
       properties:
         applied:
-          $ref: '#/components/schemas/OpTime'
+          $ref: '#/components/schemas/Time'
           description: The time at which it was applied.
         by:
           description: The account that has applied it, if that is known.
@@ -2445,44 +2882,50 @@ components:
       - version
       - applied
       type: object
-    OpProblem:
-      description: A problem of a node or of its cluster.
+    ProblemSeverity:
+      description: Urgency of a problem. The most urgent one sorts first.
+      oneOf:
+      - const: critical
+        description: Clients are refused, or data or access is at risk.
+        type: string
+      - const: warning
+        description: Clients are served, but an operator has to act.
+        type: string
+    Puller:
+      description: An account that has pulled an image.
       properties:
-        next_step:
-          description: Command to run, or page of the manual to read.
+        account:
+          description: Its name, like `ann` or `robot:pay/ci`; `$anonymous` for all clients without a login.
           type: string
-        nodes:
-          default: []
-          description: IDs of the nodes that report it about themselves; empty for a problem of the cluster.
-          items:
-            format: uint64
-            minimum: 0
-            type: integer
-          type: array
-        remedies:
-          default: []
-          description: |-
-            Ways to solve it, best first. Use a later one only if the earlier ones are impossible: it may give up data. Empty if the
-            problem ends by itself, or if only `next_step` describes the solution.
-          items:
-            $ref: '#/components/schemas/OpRemedy'
-          type: array
-        severity:
-          $ref: '#/components/schemas/OpSeverity'
-          description: Its urgency.
-        source:
-          description: Feature that reports it, like `store` or `replication`.
-          type: string
-        text:
-          description: Description.
-          type: string
+        at:
+          $ref: '#/components/schemas/Time'
+          description: Its last recorded pull. The actual last one can be up to an hour later.
       required:
-      - source
-      - severity
-      - text
-      - next_step
+      - account
+      - at
       type: object
-    OpPurge:
+    Pullers:
+      description: The accounts that have downloaded the manifest of an image.
+      properties:
+        count:
+          description: Number of all.
+          format: uint64
+          minimum: 0
+          type: integer
+        digest:
+          description: The digest of the image.
+          type: string
+        pullers:
+          description: The latest 10,000, newest first.
+          items:
+            $ref: '#/components/schemas/Puller'
+          type: array
+      required:
+      - digest
+      - pullers
+      - count
+      type: object
+    Purge:
       description: The effects of a purge, or those that it would have.
       properties:
         bytes:
@@ -2497,13 +2940,13 @@ components:
           type: boolean
         deleted_until:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           default: null
-          description: For [`EmptyTrash`], the time of the last deletion that it covers.
+          description: For `EmptyTrash`, the time of the last deletion that it covers.
         image:
           default: null
-          description: For [`PurgeImage`], the image as `REPOSITORY@DIGEST`, or only the digest if it is purged everywhere.
+          description: For `PurgeImage`, the image as `REPOSITORY@DIGEST`, or only the digest if it is purged everywhere.
           type:
           - string
           - 'null'
@@ -2511,37 +2954,37 @@ components:
           default: []
           description: Layers of the image that stay.
           items:
-            $ref: '#/components/schemas/OpKeptLayer'
+            $ref: '#/components/schemas/KeptLayer'
           type: array
         kept_manifests:
           default: []
           description: Platforms and attachments of the image that stay.
           items:
-            $ref: '#/components/schemas/OpKeptManifest'
+            $ref: '#/components/schemas/KeptManifest'
           type: array
         last_purge:
           default: null
-          description: For [`PurgeSecondStore`], an opaque token for the last purge that it covers.
+          description: For `PurgeSecondStore`, an opaque token for the last purge that it covers.
           type:
           - string
           - 'null'
         layers:
           default: []
-          description: For [`PurgeImage`], all layers and configurations that go.
+          description: For `PurgeImage`, all layers and configurations that go.
           items:
-            $ref: '#/components/schemas/OpPurgedLayer'
+            $ref: '#/components/schemas/PurgedLayer'
           type: array
         lost:
-          $ref: '#/components/schemas/OpNames'
+          $ref: '#/components/schemas/Names'
           default:
             count: 0
             first: []
           description: Images, tags and repositories that can no longer be undeleted.
         manifests:
           default: []
-          description: For [`PurgeImage`], all manifests that go.
+          description: For `PurgeImage`, all manifests that go.
           items:
-            $ref: '#/components/schemas/OpPurgedManifest'
+            $ref: '#/components/schemas/PurgedManifest'
           type: array
         more:
           default: false
@@ -2555,7 +2998,7 @@ components:
           type: array
         plan:
           default: null
-          description: For [`PurgeImage`], an opaque token for the manifests, tags and layers that go.
+          description: For `PurgeImage`, an opaque token for the manifests, tags and layers that go.
           type:
           - string
           - 'null'
@@ -2563,10 +3006,10 @@ components:
           default: []
           description: The places that still have some of the content. In a dry run, those that would.
           items:
-            $ref: '#/components/schemas/OpRemainder2'
+            $ref: '#/components/schemas/PurgeRemainder'
           type: array
         running:
-          $ref: '#/components/schemas/OpNames'
+          $ref: '#/components/schemas/Names'
           default:
             count: 0
             first: []
@@ -2580,7 +3023,81 @@ components:
           minimum: 0
           type: integer
       type: object
-    OpPurged:
+    PurgeImage:
+      additionalProperties: false
+      description: |-
+        Deletes an image permanently, also if it is in the trash or was collected, with its platforms, attachments and layers. Those that
+        something else holds stay.
+      properties:
+        dry_run:
+          default: false
+          description: Change nothing.
+          type: boolean
+        everywhere:
+          description: Purge the digest in every repository, even with immutable tags, and in the second store. The images that contain it go, too.
+          type: boolean
+        image:
+          default: ''
+          description: |-
+            `REPOSITORY:TAG` or `REPOSITORY@DIGEST`. With `everywhere`, also the digest of an image or a layer alone. After a dry run,
+            send its `Purge::image`: the tag may have moved.
+          type: string
+        plan:
+          description: The `Purge::plan` of a dry run. The request is refused if it would remove anything else.
+          type:
+          - string
+          - 'null'
+        reason:
+          description: The reason, for the audit log. `everywhere` needs one, except in a dry run.
+          type:
+          - string
+          - 'null'
+      type: object
+    PurgeProxy:
+      additionalProperties: false
+      description: Removes images from the pull-through cache.
+      properties:
+        name:
+          description: Name of an upstream or an image; `None` for all.
+          type:
+          - string
+          - 'null'
+      type: object
+    PurgeRemainder:
+      description: Purged content that still exists somewhere.
+      properties:
+        detail:
+          description: The exact place and the next step, for people.
+          type: string
+        keys:
+          description: The keys of the objects, if the place is a store and has at most 1,000 of them.
+          items:
+            type: string
+          type: array
+        place:
+          $ref: '#/components/schemas/Place'
+          description: The kind of place.
+        until:
+          anyOf:
+          - $ref: '#/components/schemas/Time'
+          - type: 'null'
+          description: The time by which it goes by itself, if that is known.
+      required:
+      - place
+      - detail
+      - keys
+      type: object
+    PurgeRepository:
+      additionalProperties: false
+      description: Deletes a repository for good. If no repository has the name, it removes those of this name from the trash.
+      properties:
+        name:
+          description: Its name.
+          type: string
+      required:
+      - name
+      type: object
+    Purged:
       description: Response to `PurgeProxy`.
       properties:
         bytes:
@@ -2597,7 +3114,7 @@ components:
       - repositories
       - bytes
       type: object
-    OpPurgedLayer:
+    PurgedLayer:
       description: A layer or configuration that a purge removes.
       properties:
         bytes:
@@ -2612,7 +3129,7 @@ components:
       - digest
       - bytes
       type: object
-    OpPurgedManifest:
+    PurgedManifest:
       description: A manifest that a purge removes.
       properties:
         deleted:
@@ -2622,10 +3139,10 @@ components:
           description: '`REPOSITORY@DIGEST`.'
           type: string
         pushed:
-          $ref: '#/components/schemas/OpTime'
+          $ref: '#/components/schemas/Time'
           description: Time of its first push to the repository.
         tags:
-          $ref: '#/components/schemas/OpNames'
+          $ref: '#/components/schemas/Names'
           description: Its tags, including deleted ones.
       required:
       - image
@@ -2633,87 +3150,7 @@ components:
       - pushed
       - deleted
       type: object
-    OpQueue:
-      description: A queue of garbage collection.
-      properties:
-        due:
-          description: Number of due entries, counted up to the same limit.
-          format: uint64
-          minimum: 0
-          type: integer
-        more:
-          description: True if the limit was reached.
-          type: boolean
-        name:
-          description: Name of the queue.
-          type: string
-        oldest_due_ms:
-          description: Time since the oldest entry became due, in milliseconds; `None` if no entry is due or its time is not recorded.
-          format: uint64
-          minimum: 0
-          type:
-          - integer
-          - 'null'
-        waiting:
-          description: Number of entries, counted up to a limit.
-          format: uint64
-          minimum: 0
-          type: integer
-      required:
-      - name
-      - waiting
-      - due
-      - more
-      type: object
-    OpRanking:
-      description: One page of a search. Its totals and its coverage are those of the whole search.
-      properties:
-        coverage:
-          $ref: '#/components/schemas/OpSearchCoverage'
-          description: The images that were searched, and those that could not be.
-        groups:
-          description: The rows of a search by CVE or by package.
-          items:
-            $ref: '#/components/schemas/OpFindingGroup'
-          type: array
-        images:
-          description: The rows of a search by image.
-          items:
-            $ref: '#/components/schemas/OpCase'
-          type: array
-        next:
-          description: The cursor of the next page, if there is one.
-          type:
-          - string
-          - 'null'
-        running:
-          description: Number of the matching images that are reported as running.
-          format: uint64
-          minimum: 0
-          type: integer
-        totals:
-          $ref: '#/components/schemas/OpCounts'
-          description: Numbers of the matching images, by the severity of their worst matching finding.
-        uncertain:
-          description: The same for the sum of `coverage.unreadable` and `coverage.pending`, plus 1 if the search is cut.
-          format: uint64
-          minimum: 0
-          type: integer
-        unscanned:
-          description: 'For clients that add up pages: `coverage.unscanned` on the first page, and 0 on all others.'
-          format: uint64
-          minimum: 0
-          type: integer
-      required:
-      - images
-      - groups
-      - totals
-      - running
-      - coverage
-      - unscanned
-      - uncertain
-      type: object
-    OpReceivedSecret:
+    ReceivedSecret:
       description: A secret of a robot that a person has received.
       properties:
         allow:
@@ -2726,7 +3163,7 @@ components:
           type: boolean
         expires:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Its end; `None` if it has none, or has ended.
         is_former:
@@ -2734,7 +3171,7 @@ components:
           type: boolean
         received:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Time at which the person got it; `None` if only the robot's creator was recorded.
         robot:
@@ -2746,51 +3183,16 @@ components:
       - is_former
       - expired
       type: object
-    OpRemainder:
-      description: Objects in the store that have the same explanation.
+    ReleaseName:
+      additionalProperties: false
+      description: Frees a name for another account. The answer is the number of released names.
       properties:
-        bytes:
-          default: 0
-          description: Their size.
-          format: uint64
-          minimum: 0
-          type: integer
-        objects:
-          default: 0
-          description: Their number.
-          format: uint64
-          minimum: 0
-          type: integer
-        text:
+        name:
           default: ''
-          description: The explanation.
+          description: The name, or `SOURCE:*` for the names of all accounts of a source that are not blocked.
           type: string
       type: object
-    OpRemainder2:
-      description: Purged content that still exists somewhere.
-      properties:
-        detail:
-          description: The exact place and the next step, for people.
-          type: string
-        keys:
-          description: The keys of the objects, if the place is a store and has at most 1,000 of them.
-          items:
-            type: string
-          type: array
-        place:
-          $ref: '#/components/schemas/OpPlace'
-          description: The kind of place.
-        until:
-          anyOf:
-          - $ref: '#/components/schemas/OpTime'
-          - type: 'null'
-          description: The time by which it goes by itself, if that is known.
-      required:
-      - place
-      - detail
-      - keys
-      type: object
-    OpRemedy:
+    Remedy:
       description: An action that solves a problem. Commands run on a node in `nodes`, or else on the node that has shown the problem.
       oneOf:
       - const: decide
@@ -2853,12 +3255,40 @@ components:
       - const: unknown
         description: A remedy of a later version.
         type: string
-    OpRemoval:
+    Remote:
+      description: An upstream or a replication rule.
+      properties:
+        kind:
+          $ref: '#/components/schemas/RemoteKind'
+          description: Its kind.
+        name:
+          description: Its name.
+          type: string
+        settings:
+          additionalProperties: true
+          description: Null if it is in the configuration file of the node, and can only be changed there.
+          type:
+          - object
+          - 'null'
+      required:
+      - kind
+      - name
+      type: object
+    RemoteKind:
+      description: The purpose of a connection to another registry.
+      oneOf:
+      - const: upstream
+        description: An upstream of the pull-through cache.
+        type: string
+      - const: replication
+        description: A replication rule.
+        type: string
+    Removal:
       description: A tag or an untagged image that goes.
       properties:
         at:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Time at which it goes, if that is later and known.
         digest:
@@ -2876,7 +3306,7 @@ components:
           - 'null'
         pulled:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Last recorded pull.
         repository:
@@ -2896,7 +3326,7 @@ components:
       - digest
       - rule
       type: object
-    OpRemovals:
+    Removals:
       description: Effect of retention rules on the present content.
       properties:
         all_tags:
@@ -2933,25 +3363,25 @@ components:
           default: []
           description: The first 20,000 tags that go now.
           items:
-            $ref: '#/components/schemas/OpRemoval'
+            $ref: '#/components/schemas/Removal'
           type: array
         listed_later:
           default: []
           description: The first 1,000 that go later.
           items:
-            $ref: '#/components/schemas/OpRemoval'
+            $ref: '#/components/schemas/Removal'
           type: array
         listed_running:
           default: []
           description: The first 1,000 that stay only while they run.
           items:
-            $ref: '#/components/schemas/OpRemoval'
+            $ref: '#/components/schemas/Removal'
           type: array
         listed_untagged:
           default: []
           description: The first 20,000 of them.
           items:
-            $ref: '#/components/schemas/OpRemoval'
+            $ref: '#/components/schemas/Removal'
           type: array
         needs_number:
           default: false
@@ -2984,98 +3414,129 @@ components:
           minimum: 0
           type: integer
       type: object
-    OpReplication:
+    RemoveUser:
+      additionalProperties: false
+      description: Removes a local user. The name stays blocked until it is released, so that nobody inherits its permissions by accident.
+      properties:
+        ends_secrets:
+          default: false
+          description: Also revoke the robot secrets that the user has received.
+          type: boolean
+        name:
+          default: ''
+          description: The user.
+          type: string
+      type: object
+    RenameNamespace:
+      additionalProperties: false
+      description: Renames a namespace in one step, with its repositories, settings, robots, webhooks and activity.
+      properties:
+        dry_run:
+          default: false
+          description: Only report what would change.
+          type: boolean
+        forward:
+          description: Time for which pulls of the old names still work, with the permissions of the new ones; `30d` by default.
+          type:
+          - string
+          - 'null'
+        from:
+          description: The present name.
+          type: string
+        to:
+          description: The new name, which must not be in use.
+          type: string
+      required:
+      - from
+      - to
+      type: object
+    RenameRepository:
+      additionalProperties: false
+      description: Renames a repository in one step, with its history, signatures and trash.
+      properties:
+        dry_run:
+          default: false
+          description: Only report what would change.
+          type: boolean
+        forward:
+          description: Time for which pulls of the old name still work, with the permissions of the new one; `30d` by default.
+          type:
+          - string
+          - 'null'
+        from:
+          description: The present name.
+          type: string
+        to:
+          description: The new name, which must not be in use.
+          type: string
+      required:
+      - from
+      - to
+      type: object
+    Replication:
       description: The rules, by name.
       properties:
         rules:
           description: The rules.
           items:
-            $ref: '#/components/schemas/OpRule'
+            $ref: '#/components/schemas/ReplicationRule'
           type: array
         sites:
           default: []
           description: The role of this site towards other Flotilla clusters, also by their rules.
           items:
-            $ref: '#/components/schemas/OpSite'
+            $ref: '#/components/schemas/SiteRole'
           type: array
       required:
       - rules
       type: object
-    OpRepositories:
+    ReplicationOrder:
+      description: An order to a rule.
+      oneOf:
+      - const: pause
+        description: Copy nothing.
+        type: string
+      - const: resume
+        description: End a pause.
+        type: string
+      - additionalProperties: false
+        description: Compare now, and try again what has failed.
+        properties:
+          run:
+            properties:
+              delete:
+                description: Carry out the deletions that are stopped.
+                type: boolean
+              overwrite:
+                description: Replace the tags that are held.
+                type: boolean
+            required:
+            - overwrite
+            - delete
+            type: object
+        required:
+        - run
+        type: object
+    ResetPassword:
+      additionalProperties: false
+      description: Gives a local user a new password, and ends their sessions.
       properties:
-        folders:
-          items:
-            $ref: '#/components/schemas/OpFolder'
-          type: array
-        more_folders:
-          type: boolean
-        namespace:
-          anyOf:
-          - $ref: '#/components/schemas/OpNamespace'
-          - type: 'null'
-        next:
-          type:
-          - string
-          - 'null'
-        order:
-          $ref: '#/components/schemas/OpOrder'
-        repositories:
-          items:
-            $ref: '#/components/schemas/OpRepository'
-          type: array
-        totals:
-          anyOf:
-          - $ref: '#/components/schemas/OpTotals'
-          - type: 'null'
-      required:
-      - folders
-      - more_folders
-      - repositories
-      - order
-      type: object
-    OpRepository:
-      properties:
-        created:
-          $ref: '#/components/schemas/OpTime'
-        marks:
-          anyOf:
-          - $ref: '#/components/schemas/OpMarks'
-          - type: 'null'
         name:
+          default: ''
+          description: The user.
           type: string
-        pulled:
+        password:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Password'
           - type: 'null'
-        pulls:
-          default: 0
-          format: uint64
-          minimum: 0
-          type: integer
-        pushed:
-          $ref: '#/components/schemas/OpStamp'
-        size:
-          format: uint64
-          minimum: 0
-          type: integer
-        tags:
-          format: uint64
-          minimum: 0
-          type: integer
-        used:
-          format: uint64
-          minimum: 0
-          type:
-          - integer
-          - 'null'
-      required:
-      - name
-      - tags
-      - size
-      - created
-      - pushed
+          default: null
+          description: Without it, a random password is generated and returned.
+        permanent:
+          default: false
+          description: The password works at once. Otherwise the user must replace it first.
+          type: boolean
       type: object
-    OpRetention:
+    Retention:
       description: State of retention.
       properties:
         rules:
@@ -3086,7 +3547,7 @@ components:
         runs:
           description: The recent runs, oldest first.
           items:
-            $ref: '#/components/schemas/OpRun'
+            $ref: '#/components/schemas/Run'
           type: array
         waits:
           description: Reason why it removes nothing now.
@@ -3097,180 +3558,53 @@ components:
       - rules
       - runs
       type: object
-    OpRobot:
-      description: An account for a machine.
+    Rollback:
+      additionalProperties: false
+      description: Points a tag to an earlier target.
       properties:
-        allow:
-          description: Its rights.
-          items:
-            type: string
-          type: array
-        created:
-          $ref: '#/components/schemas/OpTime'
-          description: Time of its creation.
-        created_by:
-          description: User who created it; `None` for an operator.
-          type:
-          - string
-          - 'null'
-        expired:
-          description: True if its secret has expired.
-          type: boolean
-        expires:
-          anyOf:
-          - $ref: '#/components/schemas/OpTime'
-          - type: 'null'
-          description: End of its secret; `None` if that has no end.
-        former_expires:
-          anyOf:
-          - $ref: '#/components/schemas/OpTime'
-          - type: 'null'
-          description: End of its former secret, while that works.
-        last_used:
-          description: Day of its last use in UTC, like `2026-12-27`.
-          type:
-          - string
-          - 'null'
-        name:
-          description: The name to log in with, and to rotate or delete it by. It has the namespace only if the caller sees another robot of this name.
+        from:
+          description: Digest to which it must still point.
           type: string
-        namespace:
-          description: The namespace of a team's robot.
-          type:
-          - string
-          - 'null'
-        received_by:
-          description: User who has received its secret; `None` for an operator, or if that was not recorded.
-          type:
-          - string
-          - 'null'
-        team:
-          description: The groups and users whose rights limit those of a team's robot.
-          items:
-            type: string
-          type:
-          - array
-          - 'null'
-      required:
-      - name
-      - allow
-      - created
-      - expired
-      type: object
-    OpRobots:
-      description: Robots, by name.
-      properties:
-        robots:
-          description: The robots.
-          items:
-            $ref: '#/components/schemas/OpRobot'
-          type: array
-      required:
-      - robots
-      type: object
-    OpRule:
-      description: State of a rule.
-      properties:
-        compared:
-          anyOf:
-          - $ref: '#/components/schemas/OpTime'
-          - type: 'null'
-          description: Start of the last comparison.
-        direction:
-          description: '`to` or `from`.'
+        repository:
+          description: Name of the repository.
           type: string
-        failing:
-          description: Number of those whose last attempt has failed.
-          format: uint64
-          minimum: 0
-          type: integer
-        held:
-          description: Number of tags that it does not replace without an operator.
-          format: uint64
-          minimum: 0
-          type: integer
-        items:
-          description: Some of the items that fail, are held, or are reported.
-          items:
-            $ref: '#/components/schemas/OpItem'
-          type: array
-        lag_seconds:
-          default: 0
-          description: Age of the oldest change that the target may lack.
-          format: uint64
-          minimum: 0
-          type: integer
+        tag:
+          description: The tag.
+          type: string
+        to:
+          description: Digest of its new target.
+          type: string
+      required:
+      - repository
+      - tag
+      - from
+      - to
+      type: object
+    RotateRobot:
+      additionalProperties: false
+      description: Gives a robot a new secret.
+      properties:
+        life:
+          description: Life of the new secret; by default, that of the present one.
+          type:
+          - string
+          - 'null'
         name:
           description: Its name.
           type: string
-        oldest:
-          anyOf:
-          - $ref: '#/components/schemas/OpTime'
-          - type: 'null'
-          description: Time since which the oldest item waits.
-        paused:
-          description: True if an operator has paused it.
-          type: boolean
-        problem:
-          description: The most important problem and its remedy.
+        overlap:
+          description: Time for which the present secret still works; `1d` by default.
           type:
           - string
           - 'null'
-        reported:
-          description: Number of differences that stay, like tags that only the target has.
-          format: uint64
-          minimum: 0
-          type: integer
-        stopped_deletes:
-          description: Number of deletions that it does not carry out without an operator.
-          format: uint64
-          minimum: 0
-          type: integer
-        url:
-          description: The other registry.
-          type: string
-        waiting:
-          description: Number of changes, tags and repositories that it still has to look at. It includes the next three.
-          format: uint64
-          minimum: 0
-          type: integer
       required:
       - name
-      - direction
-      - url
-      - paused
-      - waiting
-      - failing
-      - held
-      - stopped_deletes
-      - reported
-      - items
       type: object
-    OpRuling:
-      properties:
-        namespace:
-          description: The namespace whose document has the rule; `None` for the policy.
-          type:
-          - string
-          - 'null'
-        outcome:
-          $ref: '#/components/schemas/OpOutcome'
-        reason:
-          type: string
-        rule:
-          format: uint
-          minimum: 0
-          type: integer
-      required:
-      - rule
-      - outcome
-      - reason
-      type: object
-    OpRun:
+    Run:
       description: Removals that are undone together.
       properties:
         began:
-          $ref: '#/components/schemas/OpTime'
+          $ref: '#/components/schemas/Time'
           description: Time of its first removal.
         images:
           description: Number of images that went with them, and of untagged ones.
@@ -3297,7 +3631,7 @@ components:
           type: boolean
         until:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Time at which the first of its tags that are in the trash now leaves it; `None` if none is there.
         version:
@@ -3313,34 +3647,7 @@ components:
       - images
       - undone
       type: object
-    OpScan:
-      properties:
-        at:
-          $ref: '#/components/schemas/OpTime'
-        counts:
-          $ref: '#/components/schemas/OpCounts'
-        database:
-          $ref: '#/components/schemas/OpTime'
-        findings:
-          items:
-            $ref: '#/components/schemas/OpFinding'
-          type: array
-        system:
-          anyOf:
-          - $ref: '#/components/schemas/OpSystem'
-          - type: 'null'
-        unlisted:
-          format: uint64
-          minimum: 0
-          type: integer
-      required:
-      - at
-      - database
-      - counts
-      - findings
-      - unlisted
-      type: object
-    OpScanState:
+    ScanState:
       description: The greatest value of all platforms counts.
       enum:
       - scanned
@@ -3349,67 +3656,46 @@ components:
       - missing
       - failed
       type: string
-    OpSearchCoverage:
-      description: The extent of a search. An empty result says nothing about the images that it could not search.
+    SearchFindings:
+      additionalProperties: false
+      description: Ranks the images, vulnerabilities or packages that have findings. Those that run come first, and then the worst.
       properties:
-        end_of_life:
-          description: Scanned images whose system gets no more advisories.
-          format: uint64
+        by:
+          $ref: '#/components/schemas/Grouping'
+          default: image
+          description: The subject of a row.
+        cursor:
+          default: ''
+          description: '`next` of the page before; empty for the first.'
+          type: string
+        fixable:
+          default: false
+          description: Only findings with a fixed version.
+          type: boolean
+        limit:
+          default: null
+          description: Number of rows, from 1 to 10,000. The default is 100.
+          format: uint
           minimum: 0
-          type: integer
-        is_cut:
-          description: True if the search has reached its limit of manifests or of groups.
-          type: boolean
-        is_limited_by_rights:
-          description: True if the caller may not pull everywhere in the namespace or registry. It does not say that anything is hidden.
-          type: boolean
-        oldest_database:
+          type:
+          - integer
+          - 'null'
+        namespace:
+          default: ''
+          description: Only this repository, and those below it. Empty for all.
+          type: string
+        severity:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Severity'
           - type: 'null'
-          description: The time of the oldest database behind these scans. Later advisories can be missing.
-        pending:
-          description: The same because the time was up. The next search at this node continues with their reports.
-          format: uint64
-          minimum: 0
-          type: integer
-        running_absent:
-          description: Images that are reported as running, but that the registry does not hold, like those in the trash.
-          format: uint64
-          minimum: 0
-          type: integer
-        scanned:
-          description: Images with a scan result.
-          format: uint64
-          minimum: 0
-          type: integer
-        uncovered:
-          description: Scanned images whose system or content the scanner does not cover.
-          format: uint64
-          minimum: 0
-          type: integer
-        unreadable:
-          description: Scanned images of which only the 100 worst findings were searched, because their report cannot be read.
-          format: uint64
-          minimum: 0
-          type: integer
-        unscanned:
-          description: Images without one.
-          format: uint64
-          minimum: 0
-          type: integer
-      required:
-      - scanned
-      - unscanned
-      - uncovered
-      - end_of_life
-      - unreadable
-      - pending
-      - running_absent
-      - is_limited_by_rights
-      - is_cut
+          default: null
+          description: Only findings of this severity or a worse one.
+        text:
+          default: ''
+          description: Part of an id or of a package name, in any letter case. A whole CVE id matches only itself.
+          type: string
       type: object
-    OpSecondStore:
+    SecondStore:
       description: The store that has the copy.
       properties:
         all_bytes:
@@ -3434,7 +3720,7 @@ components:
           - 'null'
         last:
           anyOf:
-          - $ref: '#/components/schemas/OpMoment'
+          - $ref: '#/components/schemas/Moment'
           - type: 'null'
           description: The last moment that can be restored from it.
         location:
@@ -3452,24 +3738,24 @@ components:
       - all_bytes
       - obstacles
       type: object
-    OpSecurity:
+    Security:
       description: Findings and blocked images. A large registry counts them only every few minutes.
       properties:
         blocked_running:
           description: Up to 20 images that are reported as running, and that a new machine could not pull.
           items:
-            $ref: '#/components/schemas/OpBlockedImage'
+            $ref: '#/components/schemas/BlockedImage'
           type: array
         counted:
-          $ref: '#/components/schemas/OpTime'
+          $ref: '#/components/schemas/Time'
           description: The time of the count.
         coverage:
           anyOf:
-          - $ref: '#/components/schemas/OpSearchCoverage'
+          - $ref: '#/components/schemas/Searched'
           - type: 'null'
           description: The images that were scanned, and those that were not. Absent if no scanner has ever run.
         findings:
-          $ref: '#/components/schemas/OpCounts'
+          $ref: '#/components/schemas/Counts'
           description: Numbers of images by their worst finding.
         may_have_more_blocked:
           description: True if there are more, or if not all running images could be judged.
@@ -3480,19 +3766,98 @@ components:
       - blocked_running
       - may_have_more_blocked
       type: object
-    OpSettings:
+    SetCollection:
+      additionalProperties: false
+      description: Pauses or resumes garbage collection.
+      properties:
+        mode:
+          description: '`on`, `paused` or `verify`.'
+          type: string
+        reason:
+          default: ''
+          description: Reason for the mode, shown with it.
+          type: string
+      required:
+      - mode
+      type: object
+    SetDescription:
+      additionalProperties: false
+      description: Replaces the description of a repository.
+      properties:
+        replaces:
+          description: The version that it replaces. If there is another one, nothing changes.
+          format: uint64
+          minimum: 0
+          type: integer
+        repository:
+          description: Name of the repository.
+          type: string
+        text:
+          description: Markdown.
+          type: string
+      required:
+      - repository
+      - text
+      - replaces
+      type: object
+    SetNamespaceQuota:
+      additionalProperties: false
+      description: Changes the quota of a namespace.
+      properties:
+        namespace:
+          description: Name of the namespace.
+          type: string
+        quota:
+          description: A size like `500GiB`, or `default`.
+          type: string
+      required:
+      - namespace
+      - quota
+      type: object
+    SetRemote:
+      additionalProperties: false
+      description: Adds or replaces an upstream or a replication rule. All nodes use it within seconds.
+      properties:
+        kind:
+          $ref: '#/components/schemas/RemoteKind'
+          description: Its kind.
+        password:
+          anyOf:
+          - $ref: '#/components/schemas/Password'
+          - type: 'null'
+          description: The password for `username`, which is never shown. The present one stays if the URL, the user and the trusted hosts do.
+        settings:
+          additionalProperties: true
+          description: The keys of an entry of `proxy.upstreams` or `replication.rules`, except for `password`, `passwordfile` and `exec`.
+          type: object
+      required:
+      - kind
+      - settings
+      type: object
+    Settings:
       description: The settings of a namespace.
       properties:
         applied:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Time of the last one.
         document:
           description: The same as JSON.
+        exists:
+          description: False if it has no settings, repositories, robots or webhooks. Null from a node of release 0.4.0.
+          type:
+          - boolean
+          - 'null'
         limits:
-          $ref: '#/components/schemas/OpOwnerLimits'
+          $ref: '#/components/schemas/OwnerLimits'
           description: What the policy allows to owners.
+        managed_in:
+          default: null
+          description: 'Set if `flotillactl config apply` manages it: the place of its file. The next apply discards other changes.'
+          type:
+          - string
+          - 'null'
         namespace:
           description: Name of the namespace.
           type: string
@@ -3541,63 +3906,16 @@ components:
       - limits
       - used
       type: object
-    OpSeverity:
-      description: Urgency of a problem. The most urgent one sorts first.
-      oneOf:
-      - const: critical
-        description: Clients are refused, or data or access is at risk.
-        type: string
-      - const: warning
-        description: Clients are served, but an operator has to act.
-        type: string
-    OpSeverity2:
-      enum:
-      - unknown
-      - low
-      - medium
-      - high
-      - critical
-      type: string
-    OpSite:
-      description: The pairing of this site with another one.
+    ShowAccount:
+      additionalProperties: false
+      description: Asks for an account with its logins and secrets.
       properties:
         account:
-          default: null
-          description: For a rule of the other site, the account that has made the pairing.
-          type:
-          - string
-          - 'null'
-        ended:
-          default: false
-          description: True if that account has lost its right, so that the pairing has no effect.
-          type: boolean
-        heard:
-          anyOf:
-          - $ref: '#/components/schemas/OpTime'
-          - type: 'null'
-          description: For a rule of the other site, its last recorded visit. One is recorded every 10 minutes.
-        id:
-          description: The name of the rule. For a rule of the other site, `@` and the id of that site follow.
+          default: ''
+          description: Its name or its id.
           type: string
-        problem:
-          description: The problem and its remedy.
-          type:
-          - string
-          - 'null'
-        repositories:
-          description: Patterns of the repositories.
-          items:
-            type: string
-          type: array
-        role:
-          description: 'The role of this site: `home`, `replica`, `standby`, `taking over` or `handing over`.'
-          type: string
-      required:
-      - id
-      - repositories
-      - role
       type: object
-    OpSiteOrder:
+    SiteOrder:
       description: An order about the home of a rule's repositories.
       oneOf:
       - const: takeover
@@ -3609,7 +3927,7 @@ components:
       - const: forget
         description: Remove the pairing.
         type: string
-    OpSource:
+    Source:
       description: A cluster or host that reports its images.
       properties:
         by:
@@ -3617,7 +3935,7 @@ components:
           type: string
         heard:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Time of the last recorded report.
         name:
@@ -3637,23 +3955,7 @@ components:
       - references
       - silent
       type: object
-    OpStamp:
-      properties:
-        at:
-          $ref: '#/components/schemas/OpTime'
-        by:
-          type:
-          - string
-          - 'null'
-        display_name:
-          description: The name that the OpenID provider shows for the account that is called `by` now.
-          type:
-          - string
-          - 'null'
-      required:
-      - at
-      type: object
-    OpStateHash:
+    StateHash:
       description: Hash of the state. It is equal on all nodes that have applied the same entry.
       properties:
         index:
@@ -3668,7 +3970,7 @@ components:
       - index
       - sha256
       type: object
-    OpStatus:
+    Status:
       description: State of a node and its cluster.
       properties:
         applied_index:
@@ -3702,7 +4004,7 @@ components:
         drills:
           description: The last drill of each store that has had one. Only known while the cluster has a leader.
           items:
-            $ref: '#/components/schemas/OpLastDrill'
+            $ref: '#/components/schemas/LastDrill'
           type: array
         feature_level:
           default: 0
@@ -3725,7 +4027,7 @@ components:
         members:
           description: The cluster's members.
           items:
-            $ref: '#/components/schemas/OpMember'
+            $ref: '#/components/schemas/Member'
           type: array
         name:
           description: Human-readable name of the node.
@@ -3751,7 +4053,7 @@ components:
           default: []
           description: All problems of the cluster and its nodes, the most important first.
           items:
-            $ref: '#/components/schemas/OpProblem'
+            $ref: '#/components/schemas/Problem'
           type: array
         purged:
           description: Index of the last entry that was removed from the log.
@@ -3776,12 +4078,12 @@ components:
           type: integer
         state_hash:
           anyOf:
-          - $ref: '#/components/schemas/OpStateHash'
+          - $ref: '#/components/schemas/StateHash'
           - type: 'null'
           description: Hash of the whole state, if it was requested.
         stateless:
           anyOf:
-          - $ref: '#/components/schemas/OpFleet'
+          - $ref: '#/components/schemas/Fleet'
           - type: 'null'
           description: The stateless nodes that probe this node, if there are any.
         term:
@@ -3815,8 +4117,37 @@ components:
       - blob_bytes
       - sessions
       type: object
-    OpStep:
-      description: One step of a [`Trial`].
+    SteerReplication:
+      additionalProperties: false
+      description: Gives an order to a rule. The answer has the rules that it has reached.
+      properties:
+        order:
+          $ref: '#/components/schemas/ReplicationOrder'
+          description: The order.
+        rule:
+          description: Name of the rule; `None` for all.
+          type:
+          - string
+          - 'null'
+      required:
+      - order
+      type: object
+    SteerSite:
+      additionalProperties: false
+      description: Changes the role of this site. The answer has the pairing that was meant.
+      properties:
+        order:
+          $ref: '#/components/schemas/SiteOrder'
+          description: The order.
+        rule:
+          description: Name of the rule, or the id of its pairing.
+          type: string
+      required:
+      - rule
+      - order
+      type: object
+    Step:
+      description: One step of a `Trial`.
       properties:
         detail:
           description: Its result, or the reason of its failure.
@@ -3836,7 +4167,7 @@ components:
       - ok
       - detail
       type: object
-    OpStorage:
+    Storage:
       description: The storage breakdown of the first store.
       properties:
         bytes:
@@ -3849,11 +4180,11 @@ components:
           default: []
           description: Each byte is in exactly one of them.
           items:
-            $ref: '#/components/schemas/OpCategory'
+            $ref: '#/components/schemas/Category'
           type: array
         comparison:
           anyOf:
-          - $ref: '#/components/schemas/OpComparison'
+          - $ref: '#/components/schemas/Comparison'
           - type: 'null'
           default: null
           description: Set if the store was listed.
@@ -3863,11 +4194,11 @@ components:
             The largest namespaces, or the largest repositories of the requested namespace. A repository without a slash in its name
             counts as a namespace.
           items:
-            $ref: '#/components/schemas/OpHolder2'
+            $ref: '#/components/schemas/StorageHolder'
           type: array
         measured:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           default: null
           description: The moment that the figures describe.
@@ -3882,7 +4213,47 @@ components:
           description: True if a new breakdown is still being computed. The other fields are then from the previous one, or empty.
           type: boolean
       type: object
-    OpStoredBlob:
+    StorageHolder:
+      description: The layers of a namespace or a repository, including those of its trash.
+      properties:
+        exclusive_bytes:
+          default: 0
+          description: Bytes that nobody else has. Deleting it frees these.
+          format: uint64
+          minimum: 0
+          type: integer
+        name:
+          default: ''
+          description: Its name.
+          type: string
+        shared_bytes:
+          default: 0
+          description: Bytes that another namespace or repository has, too.
+          format: uint64
+          minimum: 0
+          type: integer
+      type: object
+    StorageRemainder:
+      description: Objects in the store that have the same explanation.
+      properties:
+        bytes:
+          default: 0
+          description: Their size.
+          format: uint64
+          minimum: 0
+          type: integer
+        objects:
+          default: 0
+          description: Their number.
+          format: uint64
+          minimum: 0
+          type: integer
+        text:
+          default: ''
+          description: The explanation.
+          type: string
+      type: object
+    StoredBlob:
       description: A stored blob, which several repositories can share.
       properties:
         links:
@@ -3909,70 +4280,7 @@ components:
       - links
       - objects
       type: object
-    OpSummary:
-      properties:
-        attached:
-          items:
-            type: string
-          type: array
-        digest:
-          type: string
-        findings:
-          anyOf:
-          - $ref: '#/components/schemas/OpCounts'
-          - type: 'null'
-        kind:
-          type: string
-        platform_unknown:
-          description: True if `platforms` is empty only because the blob store has not delivered the image's config in time.
-          type: boolean
-        platforms:
-          items:
-            type: string
-          type: array
-        pulled:
-          anyOf:
-          - $ref: '#/components/schemas/OpTime'
-          - type: 'null'
-        pushed:
-          $ref: '#/components/schemas/OpStamp'
-        same_as:
-          type:
-          - string
-          - 'null'
-        size:
-          format: uint64
-          minimum: 0
-          type:
-          - integer
-          - 'null'
-        state:
-          anyOf:
-          - $ref: '#/components/schemas/OpImageState'
-          - type: 'null'
-        tag:
-          type:
-          - string
-          - 'null'
-      required:
-      - digest
-      - kind
-      - platforms
-      - attached
-      - pushed
-      type: object
-    OpSystem:
-      description: The operating system of an image. Its name is empty if the scanner has found none.
-      properties:
-        coverage:
-          $ref: '#/components/schemas/OpCoverage'
-        name:
-          type: string
-      required:
-      - name
-      - coverage
-      type: object
-    OpTagHolder:
+    TagHolder:
       description: A tag that points to a manifest.
       properties:
         kept:
@@ -3981,7 +4289,7 @@ components:
           - string
           - 'null'
         set:
-          $ref: '#/components/schemas/OpChange'
+          $ref: '#/components/schemas/Change'
           description: Last change of the tag.
         tag:
           description: Name of the tag.
@@ -3990,7 +4298,28 @@ components:
       - tag
       - set
       type: object
-    OpTakeoverPlan:
+    TagImage:
+      additionalProperties: false
+      description: Gives an image a tag. In another repository, its platforms and signatures go with it. The answer is the digest.
+      properties:
+        allow_blocked:
+          description: Set the tag even if a trust rule would block its pulls.
+          type: boolean
+        from:
+          description: The image, like `dev/api:v1` or `dev/api@sha256:…`.
+          type: string
+        replace:
+          default: false
+          description: Move the tag if it points to another image.
+          type: boolean
+        to:
+          description: Repository and tag, like `prod/api:v1`.
+          type: string
+      required:
+      - from
+      - to
+      type: object
+    TakeoverPlan:
       description: The tags and untagged images that stay at a replica only because its home keeps them.
       properties:
         examples:
@@ -4013,24 +4342,63 @@ components:
       - later
       - examples
       type: object
-    OpTime:
+    TestAccess:
+      additionalProperties: false
+      description: Tries each source of people on one node.
+      properties:
+        password:
+          anyOf:
+          - $ref: '#/components/schemas/Password'
+          - type: 'null'
+          description: A password to verify.
+        user:
+          description: The name as a user would type it. With `SOURCE:` before it, only that source is tried.
+          type: string
+      required:
+      - user
+      type: object
+    TestWebhook:
+      additionalProperties: false
+      description: Sends a test message to a webhook.
+      properties:
+        name:
+          description: Name of the webhook.
+          type: string
+        namespace:
+          description: Name of the namespace.
+          type: string
+      required:
+      - namespace
+      - name
+      type: object
+    Time:
       format: date-time
       type: string
-    OpTotals:
+    TransferNamespace:
+      additionalProperties: false
+      description: Gives a namespace with its images to other owners, and ends a suspension.
       properties:
-        repositories:
-          format: uint64
-          minimum: 0
-          type: integer
-        size:
-          format: uint64
-          minimum: 0
-          type: integer
+        dry_run:
+          default: false
+          description: Only report what would change.
+          type: boolean
+        keep_team:
+          default: false
+          description: Keep the rules of the document, the robots and the webhooks.
+          type: boolean
+        namespace:
+          description: Name of the namespace.
+          type: string
+        owners:
+          default: []
+          description: They replace the owners that an admin has named before. It may be empty if the policy names an owner.
+          items:
+            type: string
+          type: array
       required:
-      - repositories
-      - size
+      - namespace
       type: object
-    OpTrash:
+    TrashState:
       description: State of a deleted manifest.
       properties:
         at_wall:
@@ -4040,7 +4408,7 @@ components:
           minimum: 0
           type: integer
         deletion:
-          $ref: '#/components/schemas/OpChange'
+          $ref: '#/components/schemas/Change'
           description: Its deletion.
         left_ms:
           description: 'Time for which it can be undeleted, in milliseconds; 0: only while garbage collection is not on.'
@@ -4057,8 +4425,8 @@ components:
       - deletion
       - tags
       type: object
-    OpTrial:
-      description: Answer to [`TestAccess`].
+    Trial:
+      description: Answer to `TestAccess`.
       properties:
         groups:
           description: Their groups, including those of the policy.
@@ -4068,7 +4436,7 @@ components:
         steps:
           description: All steps, source by source.
           items:
-            $ref: '#/components/schemas/OpStep'
+            $ref: '#/components/schemas/Step'
           type: array
         user:
           description: The user as rules name them; `None` if no source accepts them.
@@ -4079,25 +4447,45 @@ components:
       - groups
       - steps
       type: object
-    OpTrust:
-      description: The verdicts of all rules about an image, and its last scan.
+    UnblockAccount:
+      additionalProperties: false
+      description: Lets a blocked account log in again.
       properties:
-        failure:
+        account:
+          default: ''
+          description: Its name or its id.
+          type: string
+      type: object
+    Undelete:
+      additionalProperties: false
+      description: Restores a deleted tag with its manifest, or a deleted manifest with its tags.
+      properties:
+        reference:
+          description: A tag, or the digest of a manifest.
+          type: string
+        repository:
+          description: Name of the repository.
+          type: string
+      required:
+      - repository
+      - reference
+      type: object
+    UndeleteRepository:
+      additionalProperties: false
+      description: Restores the repository of a name that was deleted last.
+      properties:
+        name:
+          description: The name that it had.
+          type: string
+        new_name:
+          description: The name that it gets, if that is another one.
           type:
           - string
           - 'null'
-        rules:
-          items:
-            $ref: '#/components/schemas/OpRuling'
-          type: array
-        scan:
-          anyOf:
-          - $ref: '#/components/schemas/OpScan'
-          - type: 'null'
       required:
-      - rules
+      - name
       type: object
-    OpUndeleted:
+    Undeleted:
       description: Response to an undelete request.
       properties:
         tags:
@@ -4108,8 +4496,20 @@ components:
       required:
       - tags
       type: object
-    OpUndone:
-      description: Answer to [`UndoRun`].
+    UndoRun:
+      additionalProperties: false
+      description: Restores what a run has removed.
+      properties:
+        run:
+          description: Number of the run.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - run
+      type: object
+    Undone:
+      description: Answer to `UndoRun`.
       properties:
         goes_on:
           description: True if the rules of the run are still at work.
@@ -4135,7 +4535,7 @@ components:
       - left
       - goes_on
       type: object
-    OpUpstreamStatus:
+    UpstreamStatus:
       description: The state of an upstream.
       properties:
         bytes:
@@ -4179,8 +4579,8 @@ components:
       - repositories
       - bytes
       type: object
-    OpUsage:
-      description: Answer to [`GetUsage`].
+    Usage:
+      description: Answer to `GetUsage`.
       properties:
         counting:
           description: True while the images from before an upgrade are being counted.
@@ -4191,10 +4591,10 @@ components:
         parts:
           description: The namespaces directly below it, and all below it that have a quota.
           items:
-            $ref: '#/components/schemas/OpUsed'
+            $ref: '#/components/schemas/Used'
           type: array
         total:
-          $ref: '#/components/schemas/OpUsed'
+          $ref: '#/components/schemas/Used'
           description: The namespace.
       required:
       - total
@@ -4202,7 +4602,7 @@ components:
       - more
       - counting
       type: object
-    OpUsed:
+    Used:
       description: Usage of a path and of all below it.
       properties:
         bytes:
@@ -4215,12 +4615,12 @@ components:
           type: string
         pulled:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Last recorded pull.
         pushed:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Last push.
         quota:
@@ -4252,11 +4652,11 @@ components:
       - repositories
       - tags
       type: object
-    OpUser:
+    User:
       description: A local user.
       properties:
         created:
-          $ref: '#/components/schemas/OpTime'
+          $ref: '#/components/schemas/Time'
           default: 1970-01-01T00:00:00.000Z
           description: Time of the creation or the import.
         disabled:
@@ -4277,22 +4677,22 @@ components:
           type: string
         password_changed:
           anyOf:
-          - $ref: '#/components/schemas/OpTime'
+          - $ref: '#/components/schemas/Time'
           - type: 'null'
           default: null
           description: Time at which the password was set. Absent for an imported one.
       type: object
-    OpUserCredentials:
+    UserCredentials:
       description: A user whose password was just set.
       properties:
         password:
           anyOf:
-          - $ref: '#/components/schemas/OpPassword'
+          - $ref: '#/components/schemas/Password'
           - type: 'null'
           default: null
           description: The password, if it was generated. It is not shown again.
         user:
-          $ref: '#/components/schemas/OpUser'
+          $ref: '#/components/schemas/User'
           default:
             created: 1970-01-01T00:00:00.000Z
             disabled: false
@@ -4307,8 +4707,8 @@ components:
           - string
           - 'null'
       type: object
-    OpVerdict:
-      description: Answer to [`CheckAccess`].
+    Verdict:
+      description: Answer to `CheckAccess`.
       properties:
         allowed:
           description: True if the caller has the right.
@@ -4360,24 +4760,7 @@ components:
       - groups
       - notes
       type: object
-    OpWanted:
-      additionalProperties: false
-      description: The wanted page of a list. It has at most 100 items.
-      properties:
-        cursor:
-          default: ''
-          description: The value `next` of the page before; empty for the first page.
-          type: string
-        order:
-          $ref: '#/components/schemas/OpOrder'
-          default: pushed
-          description: Order of the list.
-        text:
-          default: ''
-          description: Only names that contain this text.
-          type: string
-      type: object
-    OpWebhook:
+    Webhook:
       description: A webhook of a namespace.
       properties:
         added_by:
@@ -4389,7 +4772,7 @@ components:
         deliveries:
           description: Its last attempts, the newest first.
           items:
-            $ref: '#/components/schemas/OpDelivery'
+            $ref: '#/components/schemas/Delivery'
           type: array
         events:
           description: The events that it gets; empty for all.
@@ -4398,7 +4781,7 @@ components:
           type: array
         harbor_format:
           anyOf:
-          - $ref: '#/components/schemas/OpHarborFormat'
+          - $ref: '#/components/schemas/HarborFormat'
           - type: 'null'
           default: null
           description: Set if it sends the events of Harbor.
@@ -4425,7 +4808,7 @@ components:
       - events
       - deliveries
       type: object
-    OpWhy:
+    Why:
       description: |-
         Everything that keeps a digest or an object of the store. The lists have a maximum length; `more` is true if one is
         incomplete.
@@ -4435,20 +4818,20 @@ components:
           type: string
         blob:
           anyOf:
-          - $ref: '#/components/schemas/OpStoredBlob'
+          - $ref: '#/components/schemas/StoredBlob'
           - type: 'null'
           description: The blob with this digest, if it exists.
         condemned:
           description: Objects of deleted or replaced blobs with this digest.
           items:
-            $ref: '#/components/schemas/OpCondemned'
+            $ref: '#/components/schemas/Condemned'
           type: array
         more:
           description: True if a list is incomplete.
           type: boolean
         object:
           anyOf:
-          - $ref: '#/components/schemas/OpObject'
+          - $ref: '#/components/schemas/Object'
           - type: 'null'
           description: State of the object, if a key was requested.
         paused:
@@ -4458,7 +4841,7 @@ components:
         places:
           description: Repositories that contain the digest, or did until recently.
           items:
-            $ref: '#/components/schemas/OpHolder'
+            $ref: '#/components/schemas/ContentHolder'
           type: array
       required:
       - asked
@@ -4473,14 +4856,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                image:
-                  description: Like `docker.io/library/alpine:3`.
-                  type: string
-              required:
-              - image
-              type: object
+              $ref: '#/components/schemas/AcceptTag'
         required: true
       responses:
         '200':
@@ -4492,6 +4868,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Moves a cached tag to its present image at the upstream, without waiting for `proxy.minage`. The answer is the digest.
+      tags:
+      - cache
   /operations/AddUser:
     post:
       operationId: opAddUser
@@ -4499,38 +4877,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                force:
-                  default: false
-                  description: Take the name even if the password file, LDAP or OpenID Connect has it.
-                  type: boolean
-                name:
-                  default: ''
-                  description: The name for logins and in the policy.
-                  type: string
-                password:
-                  anyOf:
-                  - $ref: '#/components/schemas/OpPassword'
-                  - type: 'null'
-                  default: null
-                  description: Without it, a random password is generated and returned.
-                permanent:
-                  default: false
-                  description: The password works at once. Otherwise the user must replace it first.
-                  type: boolean
-              type: object
+              $ref: '#/components/schemas/AddUser'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpUserCredentials'
+                $ref: '#/components/schemas/UserCredentials'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Creates a local user.
+      tags:
+      - accounts
   /operations/AddWebhook:
     post:
       operationId: opAddWebhook
@@ -4538,42 +4898,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                authorization:
-                  anyOf:
-                  - $ref: '#/components/schemas/OpPassword'
-                  - type: 'null'
-                  description: Value of the header `Authorization`. It is never shown.
-                chat:
-                  default: false
-                  description: Send chat messages in place of events.
-                  type: boolean
-                events:
-                  default: []
-                  description: Some of `push`, `delete`, `finding`, `blocked`, `quota`, `retention` and `settings`; empty for all.
-                  items:
-                    type: string
-                  type: array
-                format:
-                  anyOf:
-                  - $ref: '#/components/schemas/OpHarborFormat'
-                  - type: 'null'
-                  description: Send events in one of Harbor's formats, which have only `push` and `delete`.
-                name:
-                  description: Name of the webhook.
-                  type: string
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-                url:
-                  $ref: '#/components/schemas/OpPassword'
-                  description: Address of the receiver. Only its host is ever shown.
-              required:
-              - namespace
-              - name
-              - url
-              type: object
+              $ref: '#/components/schemas/AddWebhook'
         required: true
       responses:
         '200':
@@ -4585,6 +4910,29 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Adds a webhook, or replaces one that has lost its URL in a restore.
+      tags:
+      - webhooks
+  /operations/ApplyConfiguration:
+    post:
+      operationId: opApplyConfiguration
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ApplyConfiguration'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AppliedConfiguration'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Makes all changes of a plan at once, or none.
+      tags:
+      - configuration
   /operations/ApplyNamespace:
     post:
       operationId: opApplyNamespace
@@ -4592,42 +4940,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-                removes:
-                  description: '`removals.number` of the plan, if it has one.'
-                  format: uint64
-                  minimum: 0
-                  type:
-                  - integer
-                  - 'null'
-                replaces:
-                  description: The version that it replaces. If another one is in force, nothing changes.
-                  format: uint64
-                  minimum: 0
-                  type: integer
-                text:
-                  description: The document as YAML or JSON.
-                  type: string
-              required:
-              - namespace
-              - text
-              - replaces
-              type: object
+              $ref: '#/components/schemas/ApplyNamespace'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpPlan'
+                $ref: '#/components/schemas/Plan'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Replaces the document of a namespace.
+      tags:
+      - namespaces
   /operations/ApplyPolicy:
     post:
       operationId: opApplyPolicy
@@ -4635,38 +4961,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                removes:
-                  description: Number of tags that it removes, as the plan has said. Needed if that is more than a tenth of all tags.
-                  format: uint64
-                  minimum: 0
-                  type:
-                  - integer
-                  - 'null'
-                replaces:
-                  description: The version that it replaces. If another one is in force, nothing changes.
-                  format: uint64
-                  minimum: 0
-                  type: integer
-                text:
-                  description: The document.
-                  type: string
-              required:
-              - text
-              - replaces
-              type: object
+              $ref: '#/components/schemas/ApplyPolicy'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpPlan'
+                $ref: '#/components/schemas/Plan'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Makes a document the policy.
+      tags:
+      - policy
   /operations/BlockAccount:
     post:
       operationId: opBlockAccount
@@ -4674,36 +4982,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                account:
-                  default: ''
-                  description: Its name or its id.
-                  type: string
-                ends_secrets:
-                  default: false
-                  description: Also end the robot secrets that the person has received.
-                  type: boolean
-                force:
-                  default: false
-                  description: Also block a name that neither the cluster nor a source knows.
-                  type: boolean
-                reason:
-                  default: ''
-                  description: A note for other operators.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/BlockAccount'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpDetails'
+                $ref: '#/components/schemas/Details'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Blocks an account, and ends its logins.
+      tags:
+      - accounts
   /operations/CheckAccess:
     post:
       operationId: opCheckAccess
@@ -4711,39 +5003,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                action:
-                  description: '`pull`, `push`, `delete`, `manage`, `own`, `scan` or `report`.'
-                  type: string
-                groups:
-                  default: []
-                  description: Groups that its source gives it.
-                  items:
-                    type: string
-                  type: array
-                repository:
-                  description: Name of the repository.
-                  type: string
-                user:
-                  description: Name of a user, `robot:NAME`, `SOURCE:NAME` for a caller from a source, or `$anonymous`.
-                  type: string
-              required:
-              - user
-              - repository
-              - action
-              type: object
+              $ref: '#/components/schemas/CheckAccess'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpVerdict'
+                $ref: '#/components/schemas/Verdict'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks if a caller has a right.
+      tags:
+      - policy
   /operations/CheckPatterns:
     post:
       operationId: opCheckPatterns
@@ -4751,15 +5024,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                repositories:
-                  default: []
-                  description: Patterns like `pay/**`. The first 100 are checked.
-                  items:
-                    type: string
-                  type: array
-              type: object
+              $ref: '#/components/schemas/CheckPatterns'
         required: true
       responses:
         '200':
@@ -4775,6 +5040,8 @@ paths:
       summary: |-
         Asks for warnings about patterns of repositories that match nothing, although a similar one would. Only the repositories that
         the caller may list count.
+      tags:
+      - robots
   /operations/ConfirmSite:
     post:
       operationId: opConfirmSite
@@ -4782,25 +5049,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                rule:
-                  description: Name of the rule, or the id of its pairing.
-                  type: string
-              required:
-              - rule
-              type: object
+              $ref: '#/components/schemas/ConfirmSite'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpSite'
+                $ref: '#/components/schemas/SiteRole'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Accepts a pairing from an earlier release whose account may not pair sites.
+      tags:
+      - replication
   /operations/ConfirmWebhook:
     post:
       operationId: opConfirmWebhook
@@ -4808,18 +5070,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                name:
-                  description: Name of the webhook.
-                  type: string
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-              required:
-              - namespace
-              - name
-              type: object
+              $ref: '#/components/schemas/ConfirmWebhook'
         required: true
       responses:
         '200':
@@ -4831,6 +5082,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Makes the caller responsible for a webhook. That resumes one which is paused because the user who added it has lost their access.
+      tags:
+      - webhooks
   /operations/CreateNamespace:
     post:
       operationId: opCreateNamespace
@@ -4838,36 +5091,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-                owners:
-                  default: []
-                  description: Users and `@groups` who get the right `own`. It may be empty if the policy names an owner.
-                  items:
-                    type: string
-                  type: array
-                quota:
-                  description: Limit of its size, like `500GiB`. Without it, the default of the policy applies.
-                  type:
-                  - string
-                  - 'null'
-              required:
-              - namespace
-              type: object
+              $ref: '#/components/schemas/CreateNamespace'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpNamespaceChange'
+                $ref: '#/components/schemas/NamespaceChange'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Creates a namespace whose name is not in use.
+      tags:
+      - namespaces
   /operations/CreateRobot:
     post:
       operationId: opCreateRobot
@@ -4875,36 +5112,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                allow:
-                  description: Its rights, like `pay/**:pull,push`.
-                  items:
-                    type: string
-                  type: array
-                life:
-                  description: Life of its secret, like `30d`, or `never`; [`LIFE`] by default.
-                  type:
-                  - string
-                  - 'null'
-                name:
-                  description: Its name.
-                  type: string
-              required:
-              - name
-              - allow
-              type: object
+              $ref: '#/components/schemas/CreateRobot'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpCredentials'
+                $ref: '#/components/schemas/Credentials'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Creates a robot.
+      tags:
+      - robots
   /operations/DeleteImage:
     post:
       operationId: opDeleteImage
@@ -4912,18 +5133,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                reference:
-                  description: A tag, or the digest of a manifest.
-                  type: string
-                repository:
-                  description: Name of the repository.
-                  type: string
-              required:
-              - repository
-              - reference
-              type: object
+              $ref: '#/components/schemas/DeleteImage'
         required: true
       responses:
         '200':
@@ -4935,6 +5145,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Deletes a tag, or a manifest with its tags.
+      tags:
+      - images
   /operations/DeleteNamespace:
     post:
       operationId: opDeleteNamespace
@@ -4942,33 +5154,41 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                dry_run:
-                  default: false
-                  description: Only report what would change.
-                  type: boolean
-                force:
-                  default: false
-                  description: Also if some of its images are reported to run.
-                  type: boolean
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-              required:
-              - namespace
-              type: object
+              $ref: '#/components/schemas/DeleteNamespace'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpNamespaceChange'
+                $ref: '#/components/schemas/NamespaceChange'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Moves the repositories of a namespace to the trash, and deletes its document, robots, webhooks and activity.
+      tags:
+      - namespaces
+  /operations/DeleteRemote:
+    post:
+      operationId: opDeleteRemote
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/DeleteRemote'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Deletes an upstream or a replication rule that was set through the API.
+      tags:
+      - configuration
   /operations/DeleteRepository:
     post:
       operationId: opDeleteRepository
@@ -4976,14 +5196,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                name:
-                  description: Name of the repository.
-                  type: string
-              required:
-              - name
-              type: object
+              $ref: '#/components/schemas/DeleteRepository'
         required: true
       responses:
         '200':
@@ -4995,6 +5208,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Moves a repository with all its content to the trash. A cached one is deleted for good.
+      tags:
+      - images
   /operations/DeleteRobot:
     post:
       operationId: opDeleteRobot
@@ -5002,14 +5217,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                name:
-                  description: Its name.
-                  type: string
-              required:
-              - name
-              type: object
+              $ref: '#/components/schemas/DeleteRobot'
         required: true
       responses:
         '200':
@@ -5021,6 +5229,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Deletes a robot.
+      tags:
+      - robots
   /operations/DeleteWebhook:
     post:
       operationId: opDeleteWebhook
@@ -5028,18 +5238,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                name:
-                  description: Name of the webhook.
-                  type: string
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-              required:
-              - namespace
-              - name
-              type: object
+              $ref: '#/components/schemas/DeleteWebhook'
         required: true
       responses:
         '200':
@@ -5051,6 +5250,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Deletes a webhook.
+      tags:
+      - webhooks
   /operations/DescribeNamespaces:
     post:
       operationId: opDescribeNamespaces
@@ -5058,28 +5259,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                cursor:
-                  default: ''
-                  description: '`next` of the page before; empty for the first.'
-                  type: string
-                text:
-                  default: ''
-                  description: Only names that contain this text.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/DescribeNamespaces'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpNamespaceTable'
+                $ref: '#/components/schemas/NamespaceTable'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for 100 of the namespaces whose settings the caller may see, by name.
+      tags:
+      - namespaces
   /operations/EditRobot:
     post:
       operationId: opEditRobot
@@ -5087,30 +5280,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                allow:
-                  default: []
-                  description: All its permissions from now on, like `pay/**:pull,push`.
-                  items:
-                    type: string
-                  type: array
-                name:
-                  default: ''
-                  description: Its name, like `ci-pay` or `pay/ci`.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/EditRobot'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpRobot'
+                $ref: '#/components/schemas/Robot'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Replaces the permissions of a robot. Its secret keeps working.
+      tags:
+      - robots
   /operations/EmptyTrash:
     post:
       operationId: opEmptyTrash
@@ -5118,30 +5301,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                deleted_until:
-                  anyOf:
-                  - $ref: '#/components/schemas/OpTime'
-                  - type: 'null'
-                  default: null
-                  description: Anything that was deleted later stays in the trash. After a dry run, send its [`Purge::deleted_until`].
-                dry_run:
-                  default: false
-                  description: Change nothing.
-                  type: boolean
-              type: object
+              $ref: '#/components/schemas/EmptyTrash'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpPurge'
+                $ref: '#/components/schemas/Purge'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Empties the trash, and frees the layers that only wait for their deletion. Running images stay.
+      tags:
+      - images
   /operations/EndLogins:
     post:
       operationId: opEndLogins
@@ -5149,25 +5322,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                which:
-                  description: The id of a login, or the name of a caller for all of its logins.
-                  type: string
-              required:
-              - which
-              type: object
+              $ref: '#/components/schemas/EndLogins'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpLogins'
+                $ref: '#/components/schemas/Logins'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Ends logins.
+      tags:
+      - accounts
   /operations/Explain:
     post:
       operationId: opExplain
@@ -5175,30 +5343,43 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                repository:
-                  description: Only search this repository.
-                  type:
-                  - string
-                  - 'null'
-                what:
-                  description: A digest or its beginning, an image like `team/app:v1`, or a key of the store.
-                  type: string
-              required:
-              - what
-              type: object
+              $ref: '#/components/schemas/Explain'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpWhy'
+                $ref: '#/components/schemas/Why'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for everything that keeps a manifest, a blob or an object of the store.
+      tags:
+      - images
+  /operations/ExportConfiguration:
+    post:
+      operationId: opExportConfiguration
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ExportConfiguration'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                additionalProperties:
+                  type: string
+                type: object
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the files that describe the present configuration. They contain no secrets.
+      tags:
+      - configuration
   /operations/ForgetSource:
     post:
       operationId: opForgetSource
@@ -5206,14 +5387,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                name:
-                  description: Its name.
-                  type: string
-              required:
-              - name
-              type: object
+              $ref: '#/components/schemas/ForgetSource'
         required: true
       responses:
         '200':
@@ -5225,6 +5399,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Removes a source with its report.
+      tags:
+      - retention
   /operations/GetActivity:
     post:
       operationId: opGetActivity
@@ -5232,38 +5408,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                cursor:
-                  description: '`next` of the page before.'
-                  format: uint64
-                  minimum: 0
-                  type:
-                  - integer
-                  - 'null'
-                event:
-                  description: Only this kind, like `push`; empty for all.
-                  type: string
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-                text:
-                  description: Only events whose author or text contains this, in any letter case.
-                  type: string
-              required:
-              - namespace
-              type: object
+              $ref: '#/components/schemas/GetActivity'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpActivity'
+                $ref: '#/components/schemas/Activity'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for 100 events of a namespace, newest first.
+      tags:
+      - namespaces
   /operations/GetAuditMarks:
     post:
       operationId: opGetAuditMarks
@@ -5271,8 +5429,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/GetAuditMarks'
         required: true
       responses:
         '200':
@@ -5280,12 +5437,14 @@ paths:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/OpAuditMark'
+                  $ref: '#/components/schemas/AuditMark'
                 type: array
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the last known line of each audit log.
+      tags:
+      - events
   /operations/GetCaller:
     post:
       operationId: opGetCaller
@@ -5293,8 +5452,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/GetCaller'
         required: true
       responses:
         '200':
@@ -5306,6 +5464,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the name under which rules know the caller.
+      tags:
+      - policy
   /operations/GetChart:
     post:
       operationId: opGetChart
@@ -5313,25 +5473,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                image:
-                  description: The chart, like `charts/api:1.2.0`.
-                  type: string
-              required:
-              - image
-              type: object
+              $ref: '#/components/schemas/GetChart'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpChart'
+                $ref: '#/components/schemas/Chart'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the README and the default values of a Helm chart.
+      tags:
+      - images
   /operations/GetCollection:
     post:
       operationId: opGetCollection
@@ -5339,19 +5494,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/GetCollection'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpCollection'
+                $ref: '#/components/schemas/Collection'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the mode, delays and queues of garbage collection.
+      tags:
+      - storage
   /operations/GetDescription:
     post:
       operationId: opGetDescription
@@ -5359,25 +5515,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                repository:
-                  description: Name of the repository.
-                  type: string
-              required:
-              - repository
-              type: object
+              $ref: '#/components/schemas/GetDescription'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpDescription'
+                $ref: '#/components/schemas/Description'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the description of a repository.
+      tags:
+      - images
   /operations/GetEvents:
     post:
       operationId: opGetEvents
@@ -5385,42 +5536,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                before:
-                  description: With `newest_first`, only events with a lower cursor are returned.
-                  format: uint64
-                  minimum: 0
-                  type:
-                  - integer
-                  - 'null'
-                newest_first:
-                  description: Begins with the newest event, and goes back to `since`. For older ones, send the answer's `cursor` as `before`.
-                  type: boolean
-                repository:
-                  description: Pattern of repository names, like `team/**`; `None` for all.
-                  type:
-                  - string
-                  - 'null'
-                since:
-                  description: |-
-                    Cursor of the last event that the reader has, a time in UTC like `2026-01-31T08:00`, or an age like `1h`. `None`: the
-                    oldest stored event is the first.
-                  type:
-                  - string
-                  - 'null'
-              type: object
+              $ref: '#/components/schemas/GetEvents'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpEvents'
+                $ref: '#/components/schemas/Events'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for stored events, at most 1,000 at a time.
+      tags:
+      - events
   /operations/GetNamespace:
     post:
       operationId: opGetNamespace
@@ -5428,25 +5557,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-              required:
-              - namespace
-              type: object
+              $ref: '#/components/schemas/GetNamespace'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpSettings'
+                $ref: '#/components/schemas/Settings'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the document of a namespace, and for what the policy says about it.
+      tags:
+      - namespaces
   /operations/GetOverview:
     post:
       operationId: opGetOverview
@@ -5454,19 +5578,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/GetOverview'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpOverview'
+                $ref: '#/components/schemas/Overview'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: 'Asks for the overview: of the registry for admins and auditors, and for others of the namespaces that they own.'
+      tags:
+      - cluster
   /operations/GetOwnAccess:
     post:
       operationId: opGetOwnAccess
@@ -5474,19 +5599,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/GetOwnAccess'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpOwnAccess'
+                $ref: '#/components/schemas/OwnAccess'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the caller's own groups and rights.
+      tags:
+      - policy
   /operations/GetPolicy:
     post:
       operationId: opGetPolicy
@@ -5494,19 +5620,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/GetPolicy'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpPolicy'
+                $ref: '#/components/schemas/Policy'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the policy.
+      tags:
+      - policy
   /operations/GetPolicyHistory:
     post:
       operationId: opGetPolicyHistory
@@ -5514,17 +5641,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                text_of:
-                  default: null
-                  description: The version whose text is wanted.
-                  format: uint64
-                  minimum: 0
-                  type:
-                  - integer
-                  - 'null'
-              type: object
+              $ref: '#/components/schemas/GetPolicyHistory'
         required: true
       responses:
         '200':
@@ -5532,12 +5649,14 @@ paths:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/OpPolicyVersion'
+                  $ref: '#/components/schemas/PolicyVersion'
                 type: array
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the last 20 versions of the policy, newest first.
+      tags:
+      - policy
   /operations/GetProxy:
     post:
       operationId: opGetProxy
@@ -5545,19 +5664,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/GetProxy'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpCacheStatus'
+                $ref: '#/components/schemas/CacheStatus'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the state of the pull-through cache.
+      tags:
+      - cache
   /operations/GetReplication:
     post:
       operationId: opGetReplication
@@ -5565,19 +5685,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/GetReplication'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpReplication'
+                $ref: '#/components/schemas/Replication'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the state of all rules.
+      tags:
+      - replication
   /operations/GetRetention:
     post:
       operationId: opGetRetention
@@ -5585,19 +5706,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/GetRetention'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpRetention'
+                $ref: '#/components/schemas/Retention'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the state of retention.
+      tags:
+      - retention
   /operations/GetStatus:
     post:
       operationId: opGetStatus
@@ -5605,24 +5727,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                hash:
-                  default: false
-                  description: Also hash the node's whole state, which reads all of it.
-                  type: boolean
-              type: object
+              $ref: '#/components/schemas/GetStatus'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpStatus'
+                $ref: '#/components/schemas/Status'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the state of a node and its cluster.
+      tags:
+      - cluster
   /operations/GetStorage:
     post:
       operationId: opGetStorage
@@ -5630,30 +5748,22 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                compare:
-                  default: false
-                  description: Also list the whole store, and name what the breakdown does not explain. That takes one request for every 1,000 objects.
-                  type: boolean
-                namespace:
-                  default: ''
-                  description: List the repositories of this namespace, in place of the namespaces.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/GetStorage'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpStorage'
+                $ref: '#/components/schemas/Storage'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: |-
         Asks for the storage breakdown. A node reuses a recent one. In a large registry, computing a new one can take a minute: ask
-        again while the answer is [`Storage::pending`].
+        again while the answer is `Storage::pending`.
+      tags:
+      - storage
   /operations/GetTrash:
     post:
       operationId: opGetTrash
@@ -5661,25 +5771,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                repository:
-                  description: Name of the repository.
-                  type: string
-              required:
-              - repository
-              type: object
+              $ref: '#/components/schemas/GetTrash'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpDeleted'
+                $ref: '#/components/schemas/Deleted'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the deleted manifests and tags of a repository that can be restored.
+      tags:
+      - images
   /operations/GetUsage:
     post:
       operationId: opGetUsage
@@ -5687,24 +5792,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                path:
-                  default: ''
-                  description: The namespace; empty for the whole registry.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/GetUsage'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpUsage'
+                $ref: '#/components/schemas/Usage'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the usage of a namespace and of its parts.
+      tags:
+      - storage
   /operations/ImportRobot:
     post:
       operationId: opImportRobot
@@ -5712,43 +5813,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                allow:
-                  description: Its rights, like `pay/**:pull,push`.
-                  items:
-                    type: string
-                  type: array
-                dry_run:
-                  description: Only check it.
-                  type: boolean
-                expires:
-                  anyOf:
-                  - $ref: '#/components/schemas/OpTime'
-                  - type: 'null'
-                  description: End of its secret; `None` if that has no end. `robots.maxlife` of the policy shortens it.
-                hash:
-                  $ref: '#/components/schemas/OpPassword'
-                  description: The column `secret` of Harbor's table `robot`.
-                name:
-                  description: The name with which it logs in, like `robot$pay+ci`.
-                  type: string
-                namespace:
-                  description: |-
-                    The namespace of its project, whose owners can then manage it. It can have no rights elsewhere. `None` for a system
-                    robot, which only operators and admins manage.
-                  type:
-                  - string
-                  - 'null'
-                salt:
-                  $ref: '#/components/schemas/OpPassword'
-                  description: The column `salt`.
-              required:
-              - name
-              - allow
-              - hash
-              - salt
-              type: object
+              $ref: '#/components/schemas/ImportRobot'
         required: true
       responses:
         '200':
@@ -5762,6 +5827,8 @@ paths:
       summary: |-
         Creates or updates a robot with the name and the secret that it has at Harbor. The answer is false, and nothing changes, if a
         robot of this name has got its secret here.
+      tags:
+      - robots
   /operations/ImportUsers:
     post:
       operationId: opImportUsers
@@ -5769,36 +5836,22 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                dry_run:
-                  default: false
-                  description: Report the result without changing anything.
-                  type: boolean
-                force:
-                  default: false
-                  description: Also import names that belong to somebody else in the node's password file, in LDAP or in OpenID Connect.
-                  type: boolean
-                htpasswd:
-                  $ref: '#/components/schemas/OpPassword'
-                  default: ''
-                  description: |-
-                    The content of a file that `htpasswd -B` has written. A line can also have a hash from Harbor, as a PHC string like
-                    `$pbkdf2-sha256$i=4096$SALT$HASH`.
-              type: object
+              $ref: '#/components/schemas/ImportUsers'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpImportedUsers'
+                $ref: '#/components/schemas/ImportedUsers'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: |-
         Turns the users of a password file into local users with the same passwords. Existing local users are not changed, except
         that a hash from Harbor replaces an earlier one from Harbor.
+      tags:
+      - accounts
   /operations/Inspect:
     post:
       operationId: opInspect
@@ -5806,30 +5859,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                image:
-                  description: The image, like `team/app:v1` ([`ImageName`](crate::oci::ImageName)).
-                  type: string
-                platform:
-                  description: Digest of the manifest of an index to describe; `None` for its first platform.
-                  type:
-                  - string
-                  - 'null'
-              required:
-              - image
-              type: object
+              $ref: '#/components/schemas/Inspect'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpImage'
+                $ref: '#/components/schemas/Image'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the description of an image.
+      tags:
+      - images
   /operations/ListAccess:
     post:
       operationId: opListAccess
@@ -5837,24 +5880,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                repository:
-                  default: ''
-                  description: Name of the repository. It need not exist.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/ListAccess'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpAccessList'
+                $ref: '#/components/schemas/AccessList'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for everybody who can reach a repository.
+      tags:
+      - policy
   /operations/ListAccounts:
     post:
       operationId: opListAccounts
@@ -5862,24 +5901,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                text:
-                  default: ''
-                  description: Only those whose name or display name contains this text, in any letter case.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/ListAccounts'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpAccounts'
+                $ref: '#/components/schemas/Accounts'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for accounts.
+      tags:
+      - accounts
   /operations/ListBrokenImages:
     post:
       operationId: opListBrokenImages
@@ -5887,24 +5922,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                cursor:
-                  default: ''
-                  description: '`next` of the page before; empty for the first.'
-                  type: string
-              type: object
+              $ref: '#/components/schemas/ListBrokenImages'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpBrokenImages'
+                $ref: '#/components/schemas/BrokenImages'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for a page of the images that need a suspect blob.
+      tags:
+      - storage
   /operations/ListDeletedRepositories:
     post:
       operationId: opListDeletedRepositories
@@ -5912,14 +5943,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                name:
-                  description: Only those of this name, the last one first.
-                  type:
-                  - string
-                  - 'null'
-              type: object
+              $ref: '#/components/schemas/ListDeletedRepositories'
         required: true
       responses:
         '200':
@@ -5927,12 +5951,14 @@ paths:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/OpDeletedRepository'
+                  $ref: '#/components/schemas/DeletedRepository'
                 type: array
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the first 10,000 repositories in the trash.
+      tags:
+      - images
   /operations/ListDifferences:
     post:
       operationId: opListDifferences
@@ -5940,14 +5966,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                rule:
-                  description: Name of the rule.
-                  type: string
-              required:
-              - rule
-              type: object
+              $ref: '#/components/schemas/ListDifferences'
         required: true
       responses:
         '200':
@@ -5955,12 +5974,14 @@ paths:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/OpItem'
+                  $ref: '#/components/schemas/ReplicationItem'
                 type: array
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for all items of a rule that fail, are held, or are reported.
+      tags:
+      - replication
   /operations/ListExpiringRobots:
     post:
       operationId: opListExpiringRobots
@@ -5968,8 +5989,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/ListExpiringRobots'
         required: true
       responses:
         '200':
@@ -5983,6 +6003,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for a warning about each of the caller's robots that is in use, and whose secret expires soon or has expired.
+      tags:
+      - robots
   /operations/ListImages:
     post:
       operationId: opListImages
@@ -5990,39 +6012,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                page:
-                  $ref: '#/components/schemas/OpWanted'
-                  default:
-                    cursor: ''
-                    order: pushed
-                    text: ''
-                  description: The page.
-                repository:
-                  default: ''
-                  description: Name of the repository.
-                  type: string
-                signatures:
-                  default: false
-                  description: Also list the tags under which cosign has attached something to an image.
-                  type: boolean
-                untagged:
-                  default: false
-                  description: In place of the tags, list the manifests that have none and belong to no other manifest.
-                  type: boolean
-              type: object
+              $ref: '#/components/schemas/ListImages'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpImages'
+                $ref: '#/components/schemas/Images'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the tags of a repository.
+      tags:
+      - images
   /operations/ListLogins:
     post:
       operationId: opListLogins
@@ -6030,24 +6033,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                text:
-                  default: ''
-                  description: Only those of callers whose name contains this text.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/ListLogins'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpLogins'
+                $ref: '#/components/schemas/Logins'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for logins.
+      tags:
+      - accounts
   /operations/ListMembers:
     post:
       operationId: opListMembers
@@ -6055,24 +6054,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                namespace:
-                  default: ''
-                  description: Name of the namespace.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/ListMembers'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpAccessList'
+                $ref: '#/components/schemas/AccessList'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for everybody who has access to a repository of a namespace, each with the rule.
+      tags:
+      - namespaces
   /operations/ListNamespaces:
     post:
       operationId: opListNamespaces
@@ -6080,8 +6075,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/ListNamespaces'
         required: true
       responses:
         '200':
@@ -6095,6 +6089,52 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the names of the first 10,000 namespaces that the caller owns.
+      tags:
+      - namespaces
+  /operations/ListPullers:
+    post:
+      operationId: opListPullers
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ListPullers'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Pullers'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks who has pulled an image, or one of its platforms, within the last 90 days.
+      tags:
+      - images
+  /operations/ListRemotes:
+    post:
+      operationId: opListRemotes
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ListRemotes'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/Remote'
+                type: array
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for all upstreams and replication rules.
+      tags:
+      - configuration
   /operations/ListRepositories:
     post:
       operationId: opListRepositories
@@ -6102,27 +6142,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                page:
-                  $ref: '#/components/schemas/OpWanted'
-                  default:
-                    cursor: ''
-                    order: pushed
-                    text: ''
-                  description: The page.
-              type: object
+              $ref: '#/components/schemas/ListRepositories'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpRepositories'
+                $ref: '#/components/schemas/Repositories'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for repositories.
+      tags:
+      - images
   /operations/ListRobots:
     post:
       operationId: opListRobots
@@ -6130,19 +6163,43 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/ListRobots'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpRobots'
+                $ref: '#/components/schemas/Robots'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for all robots.
+      tags:
+      - robots
+  /operations/ListRunningImages:
+    post:
+      operationId: opListRunningImages
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ListRunningImages'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  type: string
+                type: array
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the images in the last report of a source, as `name:tag` or `name@digest`.
+      tags:
+      - retention
   /operations/ListSources:
     post:
       operationId: opListSources
@@ -6150,8 +6207,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/ListSources'
         required: true
       responses:
         '200':
@@ -6159,12 +6215,14 @@ paths:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/OpSource'
+                  $ref: '#/components/schemas/Source'
                 type: array
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the sources of reports.
+      tags:
+      - retention
   /operations/ListUsers:
     post:
       operationId: opListUsers
@@ -6172,8 +6230,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              type: object
+              $ref: '#/components/schemas/ListUsers'
         required: true
       responses:
         '200':
@@ -6181,12 +6238,14 @@ paths:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/OpUser'
+                  $ref: '#/components/schemas/User'
                 type: array
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for all local users.
+      tags:
+      - accounts
   /operations/ListWebhooks:
     post:
       operationId: opListWebhooks
@@ -6194,14 +6253,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-              required:
-              - namespace
-              type: object
+              $ref: '#/components/schemas/ListWebhooks'
         required: true
       responses:
         '200':
@@ -6209,12 +6261,35 @@ paths:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/OpWebhook'
+                  $ref: '#/components/schemas/Webhook'
                 type: array
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the webhooks of a namespace.
+      tags:
+      - webhooks
+  /operations/PlanConfiguration:
+    post:
+      operationId: opPlanConfiguration
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/PlanConfiguration'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ConfigurationPlan'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks how the registry differs from a directory of files.
+      tags:
+      - configuration
   /operations/PlanNamespace:
     post:
       operationId: opPlanNamespace
@@ -6222,29 +6297,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-                text:
-                  description: The document as YAML or JSON.
-                  type: string
-              required:
-              - namespace
-              - text
-              type: object
+              $ref: '#/components/schemas/PlanNamespace'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpPlan'
+                $ref: '#/components/schemas/Plan'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks what a document would change in a namespace.
+      tags:
+      - namespaces
   /operations/PlanPolicy:
     post:
       operationId: opPlanPolicy
@@ -6252,25 +6318,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                text:
-                  description: The document.
-                  type: string
-              required:
-              - text
-              type: object
+              $ref: '#/components/schemas/PlanPolicy'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpPlan'
+                $ref: '#/components/schemas/Plan'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks what a document would change.
+      tags:
+      - policy
   /operations/PlanTag:
     post:
       operationId: opPlanTag
@@ -6278,29 +6339,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                from:
-                  description: The image, like `dev/api:v1` or `dev/api@sha256:…`.
-                  type: string
-                to:
-                  description: Repository and tag, like `prod/api:v1`.
-                  type: string
-              required:
-              - from
-              - to
-              type: object
+              $ref: '#/components/schemas/PlanTag'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpImageState'
+                $ref: '#/components/schemas/State'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the state that an image would have under the trust rules of a repository, before a promotion or a rollback.
+      tags:
+      - images
   /operations/PlanTakeover:
     post:
       operationId: opPlanTakeover
@@ -6308,25 +6360,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                rule:
-                  description: Name of the rule, or the id of its pairing.
-                  type: string
-              required:
-              - rule
-              type: object
+              $ref: '#/components/schemas/PlanTakeover'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpTakeoverPlan'
+                $ref: '#/components/schemas/TakeoverPlan'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks what this site's retention would remove if it became the home of a rule's repositories.
+      tags:
+      - replication
   /operations/PurgeImage:
     post:
       operationId: opPurgeImage
@@ -6334,45 +6381,22 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                dry_run:
-                  default: false
-                  description: Change nothing.
-                  type: boolean
-                everywhere:
-                  description: Purge the digest in every repository, even with immutable tags, and in the second store. The images that contain it go, too.
-                  type: boolean
-                image:
-                  default: ''
-                  description: |-
-                    `REPOSITORY:TAG` or `REPOSITORY@DIGEST`. With `everywhere`, also the digest of an image or a layer alone. After a dry run,
-                    send its [`Purge::image`]: the tag may have moved.
-                  type: string
-                plan:
-                  description: The [`Purge::plan`] of a dry run. The request is refused if it would remove anything else.
-                  type:
-                  - string
-                  - 'null'
-                reason:
-                  description: The reason, for the audit log. `everywhere` needs one, except in a dry run.
-                  type:
-                  - string
-                  - 'null'
-              type: object
+              $ref: '#/components/schemas/PurgeImage'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpPurge'
+                $ref: '#/components/schemas/Purge'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: |-
         Deletes an image permanently, also if it is in the trash or was collected, with its platforms, attachments and layers. Those that
         something else holds stay.
+      tags:
+      - images
   /operations/PurgeProxy:
     post:
       operationId: opPurgeProxy
@@ -6380,25 +6404,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                name:
-                  description: Name of an upstream or an image; `None` for all.
-                  type:
-                  - string
-                  - 'null'
-              type: object
+              $ref: '#/components/schemas/PurgeProxy'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpPurged'
+                $ref: '#/components/schemas/Purged'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Removes images from the pull-through cache.
+      tags:
+      - cache
   /operations/PurgeRepository:
     post:
       operationId: opPurgeRepository
@@ -6406,14 +6425,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                name:
-                  description: Its name.
-                  type: string
-              required:
-              - name
-              type: object
+              $ref: '#/components/schemas/PurgeRepository'
         required: true
       responses:
         '200':
@@ -6425,6 +6437,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Deletes a repository for good. If no repository has the name, it removes those of this name from the trash.
+      tags:
+      - images
   /operations/ReleaseName:
     post:
       operationId: opReleaseName
@@ -6432,13 +6446,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                name:
-                  default: ''
-                  description: The name, or `SOURCE:*` for the names of all accounts of a source that are not blocked.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/ReleaseName'
         required: true
       responses:
         '200':
@@ -6452,6 +6460,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Frees a name for another account. The answer is the number of released names.
+      tags:
+      - accounts
   /operations/RemoveUser:
     post:
       operationId: opRemoveUser
@@ -6459,28 +6469,62 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                ends_secrets:
-                  default: false
-                  description: Also revoke the robot secrets that the user has received.
-                  type: boolean
-                name:
-                  default: ''
-                  description: The user.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/RemoveUser'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpDetails'
+                $ref: '#/components/schemas/Details'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Removes a local user. The name stays blocked until it is released, so that nobody inherits its permissions by accident.
+      tags:
+      - accounts
+  /operations/RenameNamespace:
+    post:
+      operationId: opRenameNamespace
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RenameNamespace'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/NamespaceChange'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Renames a namespace in one step, with its repositories, settings, robots, webhooks and activity.
+      tags:
+      - namespaces
+  /operations/RenameRepository:
+    post:
+      operationId: opRenameRepository
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RenameRepository'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/NamespaceChange'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Renames a repository in one step, with its history, signatures and trash.
+      tags:
+      - images
   /operations/ResetPassword:
     post:
       operationId: opResetPassword
@@ -6488,34 +6532,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                name:
-                  default: ''
-                  description: The user.
-                  type: string
-                password:
-                  anyOf:
-                  - $ref: '#/components/schemas/OpPassword'
-                  - type: 'null'
-                  default: null
-                  description: Without it, a random password is generated and returned.
-                permanent:
-                  default: false
-                  description: The password works at once. Otherwise the user must replace it first.
-                  type: boolean
-              type: object
+              $ref: '#/components/schemas/ResetPassword'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpUserCredentials'
+                $ref: '#/components/schemas/UserCredentials'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Gives a local user a new password, and ends their sessions.
+      tags:
+      - accounts
   /operations/Rollback:
     post:
       operationId: opRollback
@@ -6523,26 +6553,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                from:
-                  description: Digest to which it must still point.
-                  type: string
-                repository:
-                  description: Name of the repository.
-                  type: string
-                tag:
-                  description: The tag.
-                  type: string
-                to:
-                  description: Digest of its new target.
-                  type: string
-              required:
-              - repository
-              - tag
-              - from
-              - to
-              type: object
+              $ref: '#/components/schemas/Rollback'
         required: true
       responses:
         '200':
@@ -6554,6 +6565,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Points a tag to an earlier target.
+      tags:
+      - images
   /operations/RotateRobot:
     post:
       operationId: opRotateRobot
@@ -6561,35 +6574,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                life:
-                  description: Life of the new secret; by default, that of the present one.
-                  type:
-                  - string
-                  - 'null'
-                name:
-                  description: Its name.
-                  type: string
-                overlap:
-                  description: Time for which the present secret still works; [`OVERLAP`] by default.
-                  type:
-                  - string
-                  - 'null'
-              required:
-              - name
-              type: object
+              $ref: '#/components/schemas/RotateRobot'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpCredentials'
+                $ref: '#/components/schemas/Credentials'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Gives a robot a new secret.
+      tags:
+      - robots
   /operations/SearchFindings:
     post:
       operationId: opSearchFindings
@@ -6597,54 +6595,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                by:
-                  $ref: '#/components/schemas/OpGrouping'
-                  default: image
-                  description: The subject of a row.
-                cursor:
-                  default: ''
-                  description: '`next` of the page before; empty for the first.'
-                  type: string
-                fixable:
-                  default: false
-                  description: Only findings with a fixed version.
-                  type: boolean
-                limit:
-                  default: null
-                  description: Number of rows, from 1 to 10,000. The default is 100.
-                  format: uint
-                  minimum: 0
-                  type:
-                  - integer
-                  - 'null'
-                namespace:
-                  default: ''
-                  description: Only this repository, and those below it. Empty for all.
-                  type: string
-                severity:
-                  anyOf:
-                  - $ref: '#/components/schemas/OpSeverity2'
-                  - type: 'null'
-                  default: null
-                  description: Only findings of this severity or a worse one.
-                text:
-                  default: ''
-                  description: Part of an id or of a package name, in any letter case. A whole CVE id matches only itself.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/SearchFindings'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpRanking'
+                $ref: '#/components/schemas/Affected'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Ranks the images, vulnerabilities or packages that have findings. Those that run come first, and then the worst.
+      tags:
+      - trust
   /operations/SetCollection:
     post:
       operationId: opSetCollection
@@ -6652,29 +6616,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                mode:
-                  description: '`on`, `paused` or `verify`.'
-                  type: string
-                reason:
-                  default: ''
-                  description: Reason for the mode, shown with it.
-                  type: string
-              required:
-              - mode
-              type: object
+              $ref: '#/components/schemas/SetCollection'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpCollection'
+                $ref: '#/components/schemas/Collection'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Pauses or resumes garbage collection.
+      tags:
+      - storage
   /operations/SetDescription:
     post:
       operationId: opSetDescription
@@ -6682,24 +6637,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                replaces:
-                  description: The version that it replaces. If there is another one, nothing changes.
-                  format: uint64
-                  minimum: 0
-                  type: integer
-                repository:
-                  description: Name of the repository.
-                  type: string
-                text:
-                  description: Markdown.
-                  type: string
-              required:
-              - repository
-              - text
-              - replaces
-              type: object
+              $ref: '#/components/schemas/SetDescription'
         required: true
       responses:
         '200':
@@ -6711,6 +6649,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Replaces the description of a repository.
+      tags:
+      - images
   /operations/SetNamespaceQuota:
     post:
       operationId: opSetNamespaceQuota
@@ -6718,29 +6658,41 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-                quota:
-                  description: A size like `500GiB`, or `default`.
-                  type: string
-              required:
-              - namespace
-              - quota
-              type: object
+              $ref: '#/components/schemas/SetNamespaceQuota'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpNamespaceChange'
+                $ref: '#/components/schemas/NamespaceChange'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Changes the quota of a namespace.
+      tags:
+      - namespaces
+  /operations/SetRemote:
+    post:
+      operationId: opSetRemote
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/SetRemote'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Adds or replaces an upstream or a replication rule. All nodes use it within seconds.
+      tags:
+      - configuration
   /operations/ShowAccount:
     post:
       operationId: opShowAccount
@@ -6748,24 +6700,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                account:
-                  default: ''
-                  description: Its name or its id.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/ShowAccount'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpDetails'
+                $ref: '#/components/schemas/Details'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for an account with its logins and secrets.
+      tags:
+      - accounts
   /operations/SteerReplication:
     post:
       operationId: opSteerReplication
@@ -6773,30 +6721,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                order:
-                  $ref: '#/components/schemas/OpOrder2'
-                  description: The order.
-                rule:
-                  description: Name of the rule; `None` for all.
-                  type:
-                  - string
-                  - 'null'
-              required:
-              - order
-              type: object
+              $ref: '#/components/schemas/SteerReplication'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpReplication'
+                $ref: '#/components/schemas/Replication'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Gives an order to a rule. The answer has the rules that it has reached.
+      tags:
+      - replication
   /operations/SteerSite:
     post:
       operationId: opSteerSite
@@ -6804,29 +6742,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                order:
-                  $ref: '#/components/schemas/OpSiteOrder'
-                  description: The order.
-                rule:
-                  description: Name of the rule, or the id of its pairing.
-                  type: string
-              required:
-              - rule
-              - order
-              type: object
+              $ref: '#/components/schemas/SteerSite'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpSite'
+                $ref: '#/components/schemas/SiteRole'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Changes the role of this site. The answer has the pairing that was meant.
+      tags:
+      - replication
   /operations/TagImage:
     post:
       operationId: opTagImage
@@ -6834,25 +6763,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                allow_blocked:
-                  description: Set the tag even if a trust rule would block its pulls.
-                  type: boolean
-                from:
-                  description: The image, like `dev/api:v1` or `dev/api@sha256:…`.
-                  type: string
-                replace:
-                  default: false
-                  description: Move the tag if it points to another image.
-                  type: boolean
-                to:
-                  description: Repository and tag, like `prod/api:v1`.
-                  type: string
-              required:
-              - from
-              - to
-              type: object
+              $ref: '#/components/schemas/TagImage'
         required: true
       responses:
         '200':
@@ -6864,6 +6775,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Gives an image a tag. In another repository, its platforms and signatures go with it. The answer is the digest.
+      tags:
+      - images
   /operations/TestAccess:
     post:
       operationId: opTestAccess
@@ -6871,30 +6784,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                password:
-                  anyOf:
-                  - $ref: '#/components/schemas/OpPassword'
-                  - type: 'null'
-                  description: A password to verify.
-                user:
-                  description: The name as a user would type it. With `SOURCE:` before it, only that source is tried.
-                  type: string
-              required:
-              - user
-              type: object
+              $ref: '#/components/schemas/TestAccess'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpTrial'
+                $ref: '#/components/schemas/Trial'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Tries each source of people on one node.
+      tags:
+      - policy
   /operations/TestWebhook:
     post:
       operationId: opTestWebhook
@@ -6902,29 +6805,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                name:
-                  description: Name of the webhook.
-                  type: string
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-              required:
-              - namespace
-              - name
-              type: object
+              $ref: '#/components/schemas/TestWebhook'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpDelivery'
+                $ref: '#/components/schemas/Delivery'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Sends a test message to a webhook.
+      tags:
+      - webhooks
   /operations/TransferNamespace:
     post:
       operationId: opTransferNamespace
@@ -6932,39 +6826,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                dry_run:
-                  default: false
-                  description: Only report what would change.
-                  type: boolean
-                keep_team:
-                  default: false
-                  description: Keep the rules of the document, the robots and the webhooks.
-                  type: boolean
-                namespace:
-                  description: Name of the namespace.
-                  type: string
-                owners:
-                  default: []
-                  description: They replace the owners that an admin has named before. It may be empty if the policy names an owner.
-                  items:
-                    type: string
-                  type: array
-              required:
-              - namespace
-              type: object
+              $ref: '#/components/schemas/TransferNamespace'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpNamespaceChange'
+                $ref: '#/components/schemas/NamespaceChange'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Gives a namespace with its images to other owners, and ends a suspension.
+      tags:
+      - namespaces
   /operations/UnblockAccount:
     post:
       operationId: opUnblockAccount
@@ -6972,24 +6847,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                account:
-                  default: ''
-                  description: Its name or its id.
-                  type: string
-              type: object
+              $ref: '#/components/schemas/UnblockAccount'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpDetails'
+                $ref: '#/components/schemas/Details'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Lets a blocked account log in again.
+      tags:
+      - accounts
   /operations/Undelete:
     post:
       operationId: opUndelete
@@ -6997,29 +6868,20 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                reference:
-                  description: A tag, or the digest of a manifest.
-                  type: string
-                repository:
-                  description: Name of the repository.
-                  type: string
-              required:
-              - repository
-              - reference
-              type: object
+              $ref: '#/components/schemas/Undelete'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpUndeleted'
+                $ref: '#/components/schemas/Undeleted'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Restores a deleted tag with its manifest, or a deleted manifest with its tags.
+      tags:
+      - images
   /operations/UndeleteRepository:
     post:
       operationId: opUndeleteRepository
@@ -7027,19 +6889,7 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                name:
-                  description: The name that it had.
-                  type: string
-                new_name:
-                  description: The name that it gets, if that is another one.
-                  type:
-                  - string
-                  - 'null'
-              required:
-              - name
-              type: object
+              $ref: '#/components/schemas/UndeleteRepository'
         required: true
       responses:
         '200':
@@ -7051,6 +6901,8 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Restores the repository of a name that was deleted last.
+      tags:
+      - images
   /operations/UndoRun:
     post:
       operationId: opUndoRun
@@ -7058,24 +6910,17 @@ paths:
         content:
           application/json:
             schema:
-              additionalProperties: false
-              properties:
-                run:
-                  description: Number of the run.
-                  format: uint64
-                  minimum: 0
-                  type: integer
-              required:
-              - run
-              type: object
+              $ref: '#/components/schemas/UndoRun'
         required: true
       responses:
         '200':
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/OpUndone'
+                $ref: '#/components/schemas/Undone'
           description: Success
         default:
           $ref: '#/components/responses/Errors'
       summary: Restores what a run has removed.
+      tags:
+      - retention

@@ -1,9 +1,10 @@
+# The routes of /api/v1, and the schemas that they use. The server adds operations.yaml, which refers to these schemas, too.
 openapi: 3.1.0
 info:
   title: Flotilla
   version: '1'
   description: >-
-    The data behind the web UI, as JSON. Sizes are in bytes. Later versions may add fields. A token needs the scope
+    The API of a Flotilla registry. Sizes are in bytes. Later versions may add fields. A token needs the scope
     repository:NAME:pull to read a repository, repository:NAME:delete to change it, and registry:catalog:* otherwise.
 servers: [{url: .}]
 security: [{}, {basic: []}, {bearer: []}]
@@ -11,6 +12,7 @@ paths:
   /repositories:
     get:
       operationId: listRepositories
+      tags: [images]
       summary: List repositories
       parameters:
         - $ref: '#/components/parameters/q'
@@ -23,6 +25,7 @@ paths:
   /repositories/{name}:
     get:
       operationId: listFolder
+      tags: [images]
       summary: List the repositories in and below a folder
       parameters:
         - $ref: '#/components/parameters/name'
@@ -36,6 +39,7 @@ paths:
   /tags/{name}:
     get:
       operationId: listTags
+      tags: [images]
       summary: List tags with their details
       parameters:
         - $ref: '#/components/parameters/name'
@@ -49,6 +53,7 @@ paths:
   /untagged/{name}:
     get:
       operationId: listUntagged
+      tags: [images]
       summary: List manifests that have no tag and belong to no other manifest (needs `push` or `delete`)
       parameters:
         - $ref: '#/components/parameters/name'
@@ -60,6 +65,7 @@ paths:
   /deleted/{name}:
     get:
       operationId: listDeleted
+      tags: [images]
       summary: List deleted tags and manifests that can be restored (needs `push` or `delete`)
       parameters:
         - $ref: '#/components/parameters/name'
@@ -71,6 +77,7 @@ paths:
   /images/{image}:
     get:
       operationId: getImage
+      tags: [images]
       summary: Describe an image
       parameters:
         - $ref: '#/components/parameters/image'
@@ -81,6 +88,7 @@ paths:
   /digests/{digest}:
     get:
       operationId: findDigest
+      tags: [images]
       summary: Find the images that contain a manifest or blob
       parameters:
         - $ref: '#/components/parameters/digest'
@@ -90,6 +98,7 @@ paths:
   /findings:
     get:
       operationId: listAffected
+      tags: [trust]
       summary: List vulnerabilities by image, CVE or package, running images first and then by severity
       parameters:
         - $ref: '#/components/parameters/namespace'
@@ -104,6 +113,7 @@ paths:
   /findings/{finding}:
     get:
       operationId: findAffected
+      tags: [trust]
       summary: Search vulnerabilities by ID or package name
       parameters:
         - {name: finding, in: path, required: true, schema: {type: string}, description: 'Case-insensitive substring of an ID or package name. A complete CVE ID is matched exactly.'}
@@ -119,6 +129,7 @@ paths:
   /reports/{image}:
     get:
       operationId: getReport
+      tags: [trust]
       summary: Get the vulnerability report for one platform, sorted by package
       parameters:
         - {name: image, in: path, required: true, schema: {type: string}, description: name@digest}
@@ -132,6 +143,7 @@ paths:
   /scans:
     post:
       operationId: nextScan
+      tags: [trust]
       summary: Get the next image to scan (requires the scan permission)
       security: [{basic: []}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/Wanted'}}}}
@@ -141,6 +153,7 @@ paths:
   /scans/{image}:
     post:
       operationId: recordScan
+      tags: [trust]
       summary: Submit a scan result (up to 8 MiB)
       parameters:
         - {name: image, in: path, required: true, schema: {type: string}, description: name@digest}
@@ -152,6 +165,7 @@ paths:
   /running/{source}:
     post:
       operationId: reportRunning
+      tags: [retention]
       summary: Replace the list of running images for a source (up to 8 MiB; requires the report permission)
       parameters:
         - {name: source, in: path, required: true, schema: {type: string}, description: Name of the cluster or host.}
@@ -163,6 +177,7 @@ paths:
   /deletion/{name}:
     get:
       operationId: previewDelete
+      tags: [images]
       summary: Preview a deletion (needs `push` or `delete`)
       parameters:
         - $ref: '#/components/parameters/name'
@@ -173,6 +188,7 @@ paths:
   /delete/{name}:
     post:
       operationId: delete
+      tags: [images]
       summary: Delete tags, or manifests with all their tags
       parameters:
         - $ref: '#/components/parameters/name'
@@ -183,6 +199,7 @@ paths:
   /undelete/{name}:
     post:
       operationId: undelete
+      tags: [images]
       summary: Restore tags with their manifests, or manifests with their tags
       parameters:
         - $ref: '#/components/parameters/name'
@@ -193,6 +210,7 @@ paths:
   /robots:
     get:
       operationId: listRobots
+      tags: [robots]
       summary: List the robot accounts for the repositories that the user manages
       security: [{basic: []}]
       responses:
@@ -200,33 +218,37 @@ paths:
         default: {$ref: '#/components/responses/Errors'}
     post:
       operationId: createRobot
+      tags: [robots]
       summary: Create a robot account with a subset of the user's permissions
       security: [{basic: []}]
-      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/NewRobot'}}}}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/CreateRobot'}}}}
       responses:
-        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Robot'}}}}
+        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Credentials'}}}}
         default: {$ref: '#/components/responses/Errors'}
   /robots/rotate:
     post:
       operationId: rotateRobot
+      tags: [robots]
       summary: Rotate the secret of a robot account; a team robot account can rotate its own
       security: [{basic: []}]
-      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/Rotation'}}}}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/RotateRobot'}}}}
       responses:
-        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Robot'}}}}
+        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Credentials'}}}}
         default: {$ref: '#/components/responses/Errors'}
   /robots/delete:
     post:
       operationId: deleteRobot
+      tags: [robots]
       summary: Delete a robot account
       security: [{basic: []}]
-      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/RobotName'}}}}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/DeleteRobot'}}}}
       responses:
         '200': {description: Success, content: {application/json: {schema: {type: object, properties: {}}}}}
         default: {$ref: '#/components/responses/Errors'}
   /logins:
     get:
       operationId: listLogins
+      tags: [accounts]
       summary: List the logins of the current LDAP or OIDC user
       security: [{basic: []}]
       responses:
@@ -235,6 +257,7 @@ paths:
   /logins/end:
     post:
       operationId: endLogin
+      tags: [accounts]
       summary: Revoke a login of the current user
       security: [{basic: []}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/LoginId'}}}}
@@ -244,6 +267,7 @@ paths:
   /password:
     post:
       operationId: changePassword
+      tags: [accounts]
       summary: Change the password of a local user (no login required)
       security: []
       requestBody:
@@ -263,6 +287,7 @@ paths:
   /cluster:
     get:
       operationId: getCluster
+      tags: [cluster]
       summary: Get the cluster status (for users in access.observers)
       responses:
         '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Cluster'}}}}
@@ -270,6 +295,7 @@ paths:
   /openapi.json:
     get:
       operationId: getOpenApi
+      tags: [cluster]
       summary: Get this document
       responses:
         '200': {description: Success, content: {application/json: {schema: {}}}}
@@ -308,7 +334,7 @@ components:
       type: object
       required: [code, message]
       properties:
-        code: {type: string, description: 'A code of the OCI distribution specification.'}
+        code: {type: string, description: 'The kind of error, such as NOT_FOUND or ALREADY_EXISTS. docs/api.md lists all codes.'}
         message: {type: string}
         detail: {description: Depends on the code.}
     Stamp:
@@ -781,7 +807,7 @@ components:
       properties:
         replication: {type: array, items: {$ref: '#/components/schemas/ReplicationRule'}}
         sites: {type: array, items: {$ref: '#/components/schemas/SiteRole'}}
-        stateless: {$ref: '#/components/schemas/OpFleet'}
+        stateless: {$ref: '#/components/schemas/Fleet'}
         seen_by: {type: [integer, 'null'], description: 'Id of this node.'}
         problem: {type: [string, 'null'], description: 'The most important problem and its remedy.'}
         problems: {type: array, items: {$ref: '#/components/schemas/Problem'}}
@@ -861,7 +887,7 @@ components:
         text: {type: string}
         next_step: {type: string}
         nodes: {type: array, items: {type: integer}, description: 'Ids of the nodes that report it about themselves.'}
-        remedies: {type: array, items: {type: string}, description: 'Ways to solve it, best first; see OpRemedy.'}
+        remedies: {type: array, items: {type: string}, description: 'Ways to solve it, best first; see Remedy.'}
     ReplicationItem:
       description: An item that differs from the source.
       type: object
@@ -878,7 +904,7 @@ components:
         logins: {type: array, items: {$ref: '#/components/schemas/Login'}}
         count: {type: integer}
     Login:
-      description: A client or web UI login.
+      description: A login of a workload, of a client or in the web UI.
       type: object
       required: [id, user, groups, began, expires, kind, refused]
       properties:
@@ -888,7 +914,7 @@ components:
         display_name: {type: string, description: 'Name that the OpenID provider shows.'}
         began: {type: string, format: date-time}
         expires: {type: string, format: date-time}
-        kind: {type: string, enum: [client, page]}
+        kind: {type: string, enum: [workload, client, page]}
         refused: {type: [string, 'null'], description: 'Why the login is currently rejected.'}
     LoginId:
       description: A login to revoke.
@@ -911,7 +937,6 @@ components:
         namespace: {type: string, description: 'Set only for team robot accounts.'}
         team: {type: array, items: {type: string}, description: 'Groups and users whose permissions limit those of the robot account.'}
         received_by: {type: string, description: 'User to whom the secret was issued.'}
-        secret: {type: string, description: 'Its password. Returned only when the secret is generated.'}
         allow: {type: array, items: {type: string}}
         created: {type: string, format: date-time}
         created_by: {type: [string, 'null'], description: 'Null for an operator.'}
@@ -919,25 +944,3 @@ components:
         expired: {type: boolean}
         former_expires: {type: [string, 'null'], format: date-time, description: 'Expiry of the previous secret, while it is still valid.'}
         last_used: {type: [string, 'null'], format: date}
-    NewRobot:
-      description: A robot account to create.
-      type: object
-      required: [name, allow]
-      properties:
-        name: {type: string}
-        allow: {type: array, items: {type: string}, description: 'Permissions, for example pay/**:pull,push.'}
-        life: {type: string, default: 90d, description: 'Lifetime of the secret, or `never`.'}
-    Rotation:
-      description: A secret rotation request.
-      type: object
-      required: [name]
-      properties:
-        name: {type: string}
-        overlap: {type: string, default: 1d, description: 'How long the current secret remains valid, or 0.'}
-        life: {type: string, description: 'Lifetime of the new secret. Defaults to that of the current secret.'}
-    RobotName:
-      description: The name of a robot account.
-      type: object
-      required: [name]
-      properties:
-        name: {type: string}

@@ -4,6 +4,7 @@ use super::{Error, Registry, guards::Effect};
 use crate::auth::{Delete, Grant};
 use flotilla_metadata::View;
 use flotilla_proto::{
+    admin::Refused,
     metadata::{
         TAGS_DELETED_MAX,
         changes::{
@@ -138,7 +139,10 @@ impl Registry {
         if !grant.has_all_tags() {
             return Err(Error::Forbidden(format!("an undelete requires permission to delete all tags of {name}")));
         }
-        let too_late = || format!("{reference} of {name} was not deleted, or was deleted too long ago to be restored");
+        let too_late = || {
+            let reason = format!("{reference} of {name} was not deleted, or was deleted too long ago to be restored");
+            Error::Refused(Refused::NotFound(reason))
+        };
         let text = |digest: &[u8]| Digest::from_bytes(digest).map(|digest| digest.to_string()).unwrap_or_default();
         let mut tags = 0;
         let reason = match reference {
@@ -149,7 +153,7 @@ impl Registry {
                 {
                     UndeleteTagOutcome::Undeleted(undeleted) => return Ok(undeleted.tags),
                     UndeleteTagOutcome::RepositoryUnknown(_) => return Err(Error::NameUnknown(name.clone())),
-                    UndeleteTagOutcome::TagUnknown(_) => too_late(),
+                    UndeleteTagOutcome::TagUnknown(_) => return Err(too_late()),
                     UndeleteTagOutcome::TagTaken(taken) => {
                         format!("the tag exists again and points to {}: nothing was changed", text(&taken.digest))
                     }
@@ -170,7 +174,7 @@ impl Registry {
                     UndeleteManifestOutcome::Undeleted(undeleted) if undeleted.more => tags += undeleted.tags,
                     UndeleteManifestOutcome::Undeleted(undeleted) => return Ok(tags + undeleted.tags),
                     UndeleteManifestOutcome::RepositoryUnknown(_) => return Err(Error::NameUnknown(name.clone())),
-                    UndeleteManifestOutcome::ManifestUnknown(_) => break too_late(),
+                    UndeleteManifestOutcome::ManifestUnknown(_) => return Err(too_late()),
                     UndeleteManifestOutcome::ManifestRejected(missing) => {
                         let missing = missing.missing_blobs.iter().chain(&missing.missing_children).take(10);
                         let missing: Vec<_> = missing.map(|digest| text(digest)).collect();

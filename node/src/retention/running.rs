@@ -13,6 +13,7 @@ use flotilla_base::config::DOCKER_HUB;
 use flotilla_client::words::{count, duration};
 use flotilla_metadata::{View, state::keys::Table};
 use flotilla_proto::{
+    admin::Refused,
     admin::running::{Accepted, IMAGES_MAX, Report, SOURCES_MAX},
     metadata::{HOUR_MS, WORK_MAX},
     oci::{Digest, Reference, RepositoryName},
@@ -192,7 +193,9 @@ impl<'a> RunningImages<'a> {
                     warn!("{image} is restored from the trash, because it runs in {source}");
                     accepted.restored.push(image);
                 }
-                Err(Error::Conflict(_) | Error::NameUnknown(_)) => deleted.push((name, reference)),
+                Err(Error::Conflict(_) | Error::NameUnknown(_) | Error::Refused(Refused::NotFound(_))) => {
+                    deleted.push((name, reference))
+                }
                 Err(error) => return Err(error),
             }
         }

@@ -4,9 +4,7 @@ use super::*;
 
 /// Pulls with a token that was asked for by this name, as docker does.
 async fn pull_with_token(node: &Node, name: &str, repository: &str, rest: &str) -> u16 {
-    let challenge = node.client().send(Method::GET, "/v2/").await.unwrap();
-    let realm = challenge.header("www-authenticate").split('"').nth(1).unwrap();
-    let path = format!("{}?scope=repository:{repository}:pull", flotilla_tests::http::path_of(realm));
+    let path = format!("/auth/token?scope=repository:{repository}:pull");
     let answer: Value = serde_json::from_slice(&get(node, &user(name), &path).await.body).unwrap();
     let bearer = format!("Bearer {}", answer["token"].as_str().unwrap());
     get(node, &bearer, &format!("/v2/{repository}/{rest}")).await.status.as_u16()

@@ -115,20 +115,18 @@ impl Registry {
     /// tags.
     pub(crate) async fn restore(&self, grant: &Grant<Delete>, reference: &Reference) -> Result<u64, Error> {
         // They come first, so that the image is never back without them.
-        for attachment in self.attachments_in_trash(grant.repository(), reference).await? {
-            self.restore_one(grant, &Reference::Digest(attachment)).await?;
+        for part in self.parts_in_trash(grant.repository(), reference).await? {
+            self.restore_one(grant, &Reference::Digest(part)).await?;
         }
         self.restore_one(grant, reference).await
     }
 
-    /// While garbage collection is paused, an image can be restored after its time, when its signatures may have followed it into
-    /// the trash. Otherwise they are still in the repository.
-    async fn attachments_in_trash(&self, name: &RepositoryName, image: &Reference) -> Result<Vec<Digest>, Error> {
+    /// The platforms and signatures that have followed an image into the trash.
+    async fn parts_in_trash(&self, name: &RepositoryName, image: &Reference) -> Result<Vec<Digest>, Error> {
         let view = self.view().await?;
-        let is_paused = view.gc()?.1.mode() != wire::GcMode::On;
         match (image, view.repository(name)?) {
-            (&Reference::Digest(image), Some(repository)) if is_paused => {
-                Ok(self.threads().in_turn(move || view.collected_attachments(repository.id, &image)).await??)
+            (&Reference::Digest(image), Some(repository)) => {
+                Ok(self.threads().in_turn(move || view.parts_in_trash(repository.id, &image)).await??)
             }
             _ => Ok(Vec::new()),
         }

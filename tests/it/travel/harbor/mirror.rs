@@ -21,6 +21,89 @@ fn untagged_image(source: &Source, repository: &str) -> String {
     artifacts.find(|artifact| artifact["tags"].is_null()).unwrap()["digest"].as_str().unwrap().to_owned()
 }
 
+/// The digests of the platforms and signatures of an image.
+fn parts_at_harbor(source: &Source, repository: &str, tag: &str) -> Vec<String> {
+    let image = source.state.repository(repository).unwrap().artifact(tag).unwrap();
+    let digests = |list: &str, field: &'static str| {
+        image[list].as_array().into_iter().flatten().map(move |part| part[field].as_str().unwrap().to_owned())
+    };
+    digests("references", "child_digest").chain(digests("accessories", "digest")).collect()
+}
+
+async fn pull_all(client: &Client, repository: &str, digests: &[String]) -> Vec<u16> {
+    let mut statuses = Vec::new();
+    for digest in digests {
+        statuses.push(pull(client, repository, digest).await);
+    }
+    statuses
+}
+
+#[tokio::test]
+#[ignore = "needs docker-registry"]
+async fn the_parts_of_a_deleted_image_go_to_the_trash_with_it_and_return_with_it() {
+    const MULTI: &str = "pay/tools/multi";
+    const SIGNED: &str = "pay/api";
+
+    let source = Source::recorded().await;
+    let platforms = parts_at_harbor(&source, MULTI, "v1");
+    let signatures = parts_at_harbor(&source, SIGNED, "latest");
+    let rule = json!([{
+        "name": "harbor", "from": source.harbor.url, "username": READER, "password": READER_SECRET,
+        "repositories": ["pay/**"], "untagged": true, "deletes": true,
+    }]);
+    let cluster = with_rules(1, rule).start().await.unwrap();
+    let node = &cluster.nodes[0];
+    let client = &node.client();
+    compared(node).await;
+    let parts = async || [pull_all(client, MULTI, &platforms).await, pull_all(client, SIGNED, &signatures).await];
+    assert_eq!(parts().await, [[200; 2]; 2]);
+
+    // Harbor deletes an image with its parts. If those counted like the three tags, the deletion limit would be exceeded.
+    for (repository, tag, digests) in [(MULTI, "v1", &platforms), (SIGNED, "latest", &signatures)] {
+        delete_at_harbor(&source, repository, tag);
+        for digest in digests {
+            delete_at_harbor(&source, repository, digest);
+        }
+    }
+    compared(node).await;
+    assert_eq!(parts().await, [[404; 2]; 2]);
+
+    node.ask(&["undelete", &format!("{MULTI}:v1")]).await;
+    node.ask(&["undelete", &format!("{SIGNED}:latest")]).await;
+    assert_eq!(pull_all(client, MULTI, &platforms).await, [200; 2]);
+    assert_eq!(pull(client, SIGNED, &signatures[0]).await, 200, "the signature that has a subject");
+
+    // A comparison finds the parts that an interrupted deletion has left, except one that a client has tagged.
+    let index = source.state.repository(MULTI).unwrap().artifact("v1").unwrap()["digest"].as_str().unwrap();
+    let kept = client.get(&format!("/v2/{MULTI}/manifests/{}", platforms[0])).await.unwrap();
+    let headers = [("content-type", kept.header("content-type"))];
+    let path = format!("/v2/{MULTI}/manifests/ours");
+    client.send_body(Method::PUT, &path, &headers, full(kept.body.clone())).await.unwrap().expect(201).unwrap();
+    node.ask(&["delete", &format!("{MULTI}@{index}")]).await;
+    compared(node).await;
+    assert_eq!(pull_all(client, MULTI, &platforms).await, [200, 404]);
+}
+
+#[tokio::test]
+async fn a_removed_rule_is_no_problem_and_continues_if_it_returns() {
+    let broken = Mock::start(|_| async { reply(500, &[], "") }).await.unwrap();
+    let rule = json!([{"name": "harbor", "from": broken.url, "repositories": ["app"]}]);
+    let cluster = with_rules(1, rule).start().await.unwrap();
+    let node = &cluster.nodes[0];
+    until_rule(node, "a failure", |rule| rule["problem"].is_string()).await;
+    node.ask(&["replication", "pause", "harbor"]).await;
+
+    let with_rule = fs::read_to_string(&node.config).unwrap();
+    let without_rule = with_rule.lines().filter(|line| !line.starts_with("replication:"));
+    fs::write(&node.config, Vec::from_iter(without_rule).join("\n")).unwrap();
+    until_printed(node, "replication status", "no replication rule runs here").await;
+    node.ask(&["replication", "status"]).await;
+    node.wait_healthy().await;
+
+    fs::write(&node.config, with_rule).unwrap();
+    assert_eq!(until_rule(node, "the rule to return", |_| true).await["paused"], true);
+}
+
 #[tokio::test]
 #[ignore = "needs docker-registry"]
 async fn a_mirror_follows_deletions_through_the_trash_and_within_the_limit() {

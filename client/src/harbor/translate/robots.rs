@@ -8,6 +8,7 @@ const ACTIONS: [&str; 3] = ["pull", "push", "delete"];
 const ALL_PROJECTS: &str = "*";
 /// The limit for the list of an imported robot.
 const ENTRIES_MAX: usize = 1_000;
+const WITHOUT_PULL: &str = "robots that may push or delete but not pull, which Flotilla cannot grant; add `pull` in Harbor, and translate again";
 
 /// In Unix milliseconds; `None` for never.
 pub fn robot_expiry(robot: &Robot) -> Option<u64> {
@@ -27,8 +28,14 @@ fn covers(access: &Access, action: &str) -> bool {
     ["repository", "*"].contains(&access.resource.as_str()) && [action, "*"].contains(&access.action.as_str())
 }
 
-/// The actions that Harbor allows a robot in a project, whether or not that is public.
+/// The actions that a robot keeps in a project. Here every right includes `pull`, so a robot that may not pull keeps none.
 pub fn robot_rights(robot: &Robot, project: &str) -> Vec<&'static str> {
+    let rights = rights_at_harbor(robot, project);
+    if rights.contains(&"pull") { rights } else { Vec::new() }
+}
+
+/// The actions that Harbor allows a robot in a project, whether or not that is public.
+fn rights_at_harbor(robot: &Robot, project: &str) -> Vec<&'static str> {
     let entries: Vec<&Access> = robot
         .permissions
         .iter()
@@ -69,10 +76,10 @@ pub fn robot_allow_list(harbor: &Settings, robot: &Robot, report: &mut Report) -
     let mut list = Vec::new();
     for project in projects {
         let rights = robot_rights(robot, project);
-        if rights.contains(&"pull") {
+        if !rights.is_empty() {
             list.push(format!("{project}/**:{}", rights.join(",")));
-        } else if !rights.is_empty() {
-            report.note(&robot.name, "Pushes and deletes without `pull` are left out, because here they include it");
+        } else if !rights_at_harbor(robot, project).is_empty() {
+            report.loss(&format!("{} (in {project})", robot.name), WITHOUT_PULL);
         }
     }
 

@@ -208,14 +208,20 @@ async fn compare_robots<'a>(
     let working = listed.iter().filter(|robot| !robot.expired);
     let mut ends_here: HashMap<String, Option<u64>> =
         working.map(|robot| (robot.full_name(), robot.expires.map(|end| end.0))).collect();
-    let has_rights = |robot: &Robot| {
-        robot.permissions.iter().any(|permission| !translate::robot_rights(robot, &permission.namespace).is_empty())
-    };
+
+    // No repetition of the migration brings what the translation leaves out, so that is no difference.
+    let mut report = Report::default();
+    let mut translated = Vec::from_iter(people.harbor.robots());
+    translated.retain(|robot| {
+        translate::robot_is_active(robot, output::now())
+            && !translate::robot_allow_list(people.harbor, robot, &mut report).is_empty()
+    });
+    for (loss, robots) in report.0.iter().filter(|(remark, _)| remark.starts_with(Report::LOSS)) {
+        findings.warnings.extend(robots.iter().map(|robot| format!("{loss}: {robot}")));
+    }
 
     let mut common = Vec::new();
-    for robot in
-        people.harbor.robots().filter(|robot| translate::robot_is_active(robot, output::now()) && has_rights(robot))
-    {
+    for robot in translated {
         let name = &robot.name;
         let Some(end_here) = ends_here.remove(name) else {
             findings.differences.insert(format!("the robot {name} is missing, or has expired here"));

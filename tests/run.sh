@@ -90,7 +90,7 @@ deep)
     ignored=all
     long_tests=()
     DEBIAN_PACKAGES+=(samba-ad-dc samba-ad-provision)
-    export FLOTILLA_STORES=${FLOTILLA_STORES:-minio seaweedfs}
+    export FLOTILLA_STORES=${FLOTILLA_STORES:-minio seaweedfs ceph}
     for variable in "${!long_forms[@]}"; do
         export "$variable=${!variable:-${long_forms[$variable]}}"
     done

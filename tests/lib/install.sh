@@ -146,6 +146,7 @@ stage_nextest() {
 
 stage_install() {
     local lacking=()
+    if [[ $FLOTILLA_STORES = *ceph* ]] && ! may_skip ceph; then DEBIAN_PACKAGES+=(ceph-mon ceph-osd radosgw); fi
     if [ "$(id -u)" != 0 ]; then
         may_skip root || { echo "These tests need root. FLOTILLA_MAY_SKIP=root runs only those that do not."; return 1; }
     elif may_install && command -v apt-get >/dev/null; then

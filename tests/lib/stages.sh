@@ -34,7 +34,7 @@ stage_clippy() { cargo clippy --locked --release --workspace "${ALL_TARGETS[@]}"
 
 stage_shellcheck() {
     needs shellcheck
-    shellcheck --external-sources --check-sourced .ci/run tests/lib/rustc.sh tests/run.sh \
+    shellcheck --external-sources --check-sourced .ci/run tests/lib/rustc.sh tests/lib/store.sh tests/run.sh \
         benches/report.sh benches/transfers.sh benches/secure.sh benches/rollout.sh benches/rollout-shapes.sh benches/features.sh \
         deploy/package.sh deploy/compose/setup.sh deploy/compose/upgrade-garage.sh deploy/helm/flotilla/files/write-hosts.sh
 }
@@ -166,7 +166,7 @@ test_on_garage() (
     ignored=only run_tests --lib ::a_real_service_
 )
 
-# keeps_contract KIND: the contract of a blob store on MinIO or SeaweedFS, without and with versioning.
+# keeps_contract KIND: the contract of a blob store on MinIO, SeaweedFS or Ceph, without and with versioning.
 keeps_contract() (
     needs "$1"
     read -ra ports < <(python3 -c 'import socket

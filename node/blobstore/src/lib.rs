@@ -104,6 +104,17 @@ impl Error {
         source.is::<ReadFault>() || matches!(errno, Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN))
     }
 
+    /// [`Error::Unavailable`] for a multipart upload that cannot be completed any more. A new upload may succeed.
+    fn upload_lost(context: String) -> Self {
+        Self::Unavailable { context, source: Some(Box::new(UploadLost)) }
+    }
+
+    /// True if a request may still take effect, or may succeed if it is sent again.
+    fn is_uncertain(&self) -> bool {
+        let Self::Unavailable { source, .. } = self else { return false };
+        !source.as_ref().is_some_and(|source| source.is::<UploadLost>())
+    }
+
     /// [`Error::Refused`] without a cause.
     fn refused(context: impl Into<String>) -> Self {
         Self::Refused { context: context.into(), source: None }
@@ -114,6 +125,11 @@ impl Error {
 #[derive(Debug, thiserror::Error)]
 #[error("the store could not deliver the object")]
 struct ReadFault;
+
+/// The cause of an [`Error::upload_lost`].
+#[derive(Debug, thiserror::Error)]
+#[error("the store no longer has the uploaded parts")]
+struct UploadLost;
 
 /// Name of the marker object under the store's root.
 pub const MARKER: &str = "flotilla.json";

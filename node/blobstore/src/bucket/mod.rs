@@ -32,7 +32,8 @@ const TRANSFERS_MAX: usize = 96;
 pub(super) const SHORT: Duration = Duration::from_secs(15);
 /// Timeout for sending a part or a small object.
 pub(super) const TRANSFER: Duration = Duration::from_secs(240);
-/// Timeout for joining the parts. Some stores copy or hash the whole object first. The caller answers its client earlier.
+/// Timeout for joining the parts, and the time for which a failed request to do so is repeated. Some stores copy or hash the whole
+/// object first.
 pub(super) const COMPLETE: Duration = Duration::from_secs(180);
 /// Timeout of one attempt. A part of 16 MiB needs about 280 KiB/s.
 pub(super) const ATTEMPT: Duration = Duration::from_secs(60);
@@ -55,6 +56,7 @@ pub(super) struct Multipart {
 }
 
 /// A part that the store has taken.
+#[derive(Clone)]
 pub(super) struct Part {
     pub(super) number: u16,
     pub(super) tag: String,

@@ -1,15 +1,16 @@
-use super::{ATTEMPT, Bucket, Multipart, Part};
+use super::{ATTEMPT, BACKOFF, BACKOFF_MAX, Bucket, COMPLETE, Multipart, Part};
 use crate::{
     Error, Key, ObjectWriter,
     budget::{BUFFER_MAX, Buffer, Disk},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_base::backoff::Backoff;
 use flotilla_client::parallel::CONNECTIONS_MAX;
 use std::{sync::Arc, time::Duration};
 use tokio::{
     task::{JoinError, JoinSet},
-    time::Instant,
+    time::{Instant, sleep},
 };
 use tracing::Instrument as _;
 
@@ -239,10 +240,19 @@ impl Upload {
         let mut parts = std::mem::take(&mut self.done);
         parts.sort_unstable_by_key(|part| part.number);
         self.completing = true;
-        match self.bucket.complete(&self.path, &self.begun, parts).await {
-            Ok(()) => Ok(()),
-            // This includes NoSuchUpload, which most stores return if an earlier attempt completed the upload.
-            Err(error) => arrived(&*self.bucket, &self.path, length, error).await,
+
+        // A store goes on joining the parts after a gateway has given up with 504, and Ceph answers 500 until it is done. Giving
+        // up here would make the client send the whole layer again.
+        let deadline = Instant::now() + COMPLETE;
+        let mut backoff = Backoff::new(BACKOFF, BACKOFF_MAX);
+        loop {
+            let Err(error) = self.bucket.complete(&self.path, &self.begun, parts.clone()).await else { return Ok(()) };
+
+            // Also after NoSuchUpload, which most stores return if an earlier attempt completed the upload.
+            match arrived(&*self.bucket, &self.path, length, error).await {
+                Err(error) if error.is_uncertain() && Instant::now() < deadline => sleep(backoff.next_pause()).await,
+                result => return result,
+            }
         }
     }
 }

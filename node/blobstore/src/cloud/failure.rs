@@ -45,6 +45,8 @@ pub(super) enum Kind {
     /// The store has failed internally. That is retried, but its cause may also be a damaged object.
     Internal,
     Temporary,
+    /// The store has dropped a multipart upload, or one of its parts.
+    UploadLost,
     Full,
     Refused,
 }
@@ -77,6 +79,7 @@ impl Failure {
             Kind::Missing => Error::NotFound { key: path.to_owned() },
             Kind::Internal if action == "GET" => Error::read_fault(context),
             Kind::Throttled | Kind::Internal | Kind::Temporary => Error::unavailable(context),
+            Kind::UploadLost => Error::upload_lost(context),
             Kind::Full => Error::Full { context },
             Kind::PastTheEnd | Kind::Refused => Error::refused(context),
         }
@@ -92,9 +95,9 @@ fn kind(status: u16, code: &str) -> Kind {
         (507, _) | (_, "AccountSizeOverQuota") => Kind::Full,
         (500, _) => Kind::Internal,
         (501, _) => Kind::Refused,
-        // Bytes that were damaged on the way, uploads that the store has dropped, and a 404 that may be that of a proxy.
+        (_, "InvalidBlockList" | "InvalidPart" | "NoSuchUpload") => Kind::UploadLost,
+        // Bytes that were damaged on the way, and a 404 that may be that of a proxy.
         (_, "Md5Mismatch" | "BadDigest" | "IncompleteBody" | "RequestTimeout" | "Conflict")
-        | (_, "InvalidBlockList" | "InvalidPart" | "NoSuchUpload")
         | (404, "")
         | (200..300 | 408 | 500.., _) => Kind::Temporary,
         _ => Kind::Refused,

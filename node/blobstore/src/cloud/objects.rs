@@ -44,7 +44,7 @@ impl Shared {
                 };
                 match failure.kind {
                     Kind::Throttled => {}
-                    Kind::Internal | Kind::Temporary if left > 1 => left -= 1,
+                    Kind::Internal | Kind::Temporary | Kind::UploadLost if left > 1 => left -= 1,
                     _ => return Err(failure.into_error(action, path)),
                 }
                 self.base.metrics.retried(operation);

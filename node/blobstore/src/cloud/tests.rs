@@ -225,8 +225,9 @@ async fn only_an_object_that_exists_ends_an_upload() {
         let mut writer = store.writer(contract::key()).await.unwrap();
         writer.write(vec![7; contract::PART + 1].into()).await.unwrap();
         server.fail("POST", &answer, 5);
+        server.fail("POST", &error(404, "NoSuchUpload"), 5);
         assert!(matches!(writer.finish().await, Err(Error::Unavailable { .. })));
-        assert_eq!((server.seen().len(), server.bucket.objects().len()), (11, 0));
+        assert_eq!((server.seen().len(), server.bucket.objects().len()), (18, 0));
     }
     // The response is lost, and the next attempts find no upload.
     let mut writer = store.writer(contract::key()).await.unwrap();
@@ -234,6 +235,20 @@ async fn only_an_object_that_exists_ends_an_upload() {
     server.faults.lock().push_back(("POST", reply(502, &[], ""), true));
     writer.finish().await.unwrap();
     assert_eq!((server.seen().len(), server.bucket.objects().len()), (9, 1));
+}
+
+#[tokio::test]
+async fn an_object_that_appears_after_all_attempts_ends_an_upload() {
+    let (store, server) = google().await;
+    let mut writer = store.writer(contract::key()).await.unwrap();
+    writer.write(vec![7; contract::PART + 1].into()).await.unwrap();
+
+    // The store joins the parts during the second round of attempts, and never confirms it.
+    server.fail("POST", &reply(504, &[], ""), 9);
+    server.faults.lock().push_back(("POST", reply(504, &[], ""), true));
+    writer.finish().await.unwrap();
+    let posts = server.seen().iter().filter(|asked| asked.method() == "POST").count();
+    assert_eq!((posts, server.bucket.objects().len()), (11, 1));
 }
 
 #[tokio::test]

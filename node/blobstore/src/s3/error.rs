@@ -53,9 +53,10 @@ pub(super) fn by_code(code: &str, status: Option<u16>, context: String) -> Error
         // Garage: only the message tells a quota from a missing permission.
         ("AccessDenied", _) if context.contains("quota is reached") => Error::Full { context },
         ("NotImplemented", _) | (_, Some(501)) => Error::refused(context),
-        // Temporary errors. They include clock skew, expired tokens that are renewed, conflicts with other requests, bytes that
-        // were damaged on the way, and uploads that the store has dropped, and parts that a late copy of their request is just
-        // replacing: a new upload may succeed.
+        // The store has dropped the upload, or a late copy of a request is just replacing a part.
+        ("InvalidPart" | "NoSuchUpload", _) => Error::upload_lost(context),
+        // Temporary errors. They include clock skew, expired tokens that are renewed, conflicts with other requests, and bytes
+        // that were damaged on the way.
         (
             "SlowDown"
             | "RequestTimeout"
@@ -71,9 +72,7 @@ pub(super) fn by_code(code: &str, status: Option<u16>, context: String) -> Error
             | "BadDigest"
             | "InvalidDigest"
             | "XAmzContentChecksumMismatch"
-            | "XAmzContentSHA256Mismatch"
-            | "InvalidPart"
-            | "NoSuchUpload",
+            | "XAmzContentSHA256Mismatch",
             _,
         )
         | (_, None | Some(200..300 | 408 | 409 | 425 | 429 | 500..)) => Error::unavailable(context),

@@ -379,6 +379,21 @@ async fn a_slow_commit_is_answered_503_and_goes_on() {
 }
 
 #[tokio::test]
+async fn a_large_chunk_waits_longer_for_the_store_than_a_small_one() {
+    let settings = Settings { patience: Duration::from_millis(200), ..Settings::default() };
+    let (cluster, reached, go) = slow(1, settings).await;
+    let (large, small) = (open(&cluster, "a").await, open(&cluster, "a").await);
+    let slow_store = async {
+        reached.acquire().await.unwrap().forget();
+        // This begins after the large one, so the usual time limit has passed for both when it is answered.
+        cluster.send(Method::PATCH, &small, &[], "abc").await.expect(503);
+        go.add_permits(2);
+    };
+    let (answer, ()) = tokio::join!(cluster.send(Method::PATCH, &large, &[], vec![7_u8; 17 << 20]), slow_store);
+    answer.expect(202);
+}
+
+#[tokio::test]
 async fn a_blob_of_one_object_is_redirected_to_the_store() {
     let (cluster, _, go) = slow(1, Settings::default()).await;
     go.add_permits(100);

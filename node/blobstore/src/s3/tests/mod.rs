@@ -116,10 +116,27 @@ async fn an_error_in_the_body_of_a_200_is_not_success() {
     let (tried, key) = (contract::sample(LONG), contract::key());
     contract::put(&store, &key, &tried).await;
     assert!(contract::get(&store, &key, 0..LONG as u64).await.unwrap() == tried);
-    server.fail((Method::POST, "uploadId="), Fault::ErrorIn200, 10);
+    server.fail((Method::POST, "uploadId="), Fault::ErrorIn200, 5);
+    server.fail((Method::POST, "uploadId="), Fault::Answer(404, "<Error><Code>NoSuchUpload</Code></Error>"), 1);
     let mut writer = store.writer(contract::key()).await.unwrap();
     writer.write(tried.into()).await.unwrap();
     assert!(writer.finish().await.is_err());
+    assert_eq!(server.pending(), 0);
+}
+
+#[tokio::test]
+async fn a_completion_outlasts_a_gateway_timeout_and_the_errors_of_a_busy_ceph() {
+    let (store, server, _guard) = local().await;
+    let busy =
+        "<Error><Code>InternalError</Code><Message>This multipart completion is already in progress</Message></Error>";
+    server.fail((Method::POST, "uploadId="), Fault::Answer(504, "<html>Gateway Time-out</html>"), 1);
+    server.fail((Method::POST, "uploadId="), Fault::Answer(500, busy), bucket::ATTEMPTS as usize);
+    let key = contract::key();
+    contract::put(&store, &key, &contract::sample(LONG)).await;
+
+    let parts = server.seen().iter().filter(|request| request.contains("partNumber")).count();
+    assert_eq!((server.pending(), parts), (0, 2), "no part is sent again");
+    assert_eq!(store.length(&key).await.unwrap(), Some(LONG as u64));
 }
 
 #[tokio::test]

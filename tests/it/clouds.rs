@@ -11,10 +11,15 @@ use flotilla_tests::{
     wait_for,
 };
 use http::Method;
+use percent_encoding::percent_decode_str;
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::ready,
     process::Command,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -131,6 +136,43 @@ async fn a_cluster_runs_on_azure() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_runs_on_google() {
     story(Cloud::google().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_drill_and_the_status_say_that_a_locked_bucket_prevents_a_restore() {
+    const WARNING: &str = "a restore will fail, because it must replace flotilla.json";
+    let (bucket, is_locked) = (Gcs::default(), Arc::new(AtomicBool::new(false)));
+    let (served, has_policy) = (bucket.clone(), is_locked.clone());
+    let mock = Mock::start(move |asked| {
+        let path = percent_decode_str(asked.uri().path()).decode_utf8_lossy();
+        let exists = served.objects().keys().any(|name| path == format!("/{}/{name}", gcs::BUCKET));
+        let is_rejected = has_policy.load(Relaxed) && exists && !asked.method().is_safe();
+        let answer = if is_rejected { gcs::error(403, "RetentionPolicyNotMet") } else { served.answer(&asked) };
+        ready(answer.map(full))
+    });
+    let cloud = Cloud::Google(bucket.clone(), mock.await.unwrap());
+    let builder = Cluster::builder().nodes(1).storage(cloud.storage());
+    let mut cluster = builder.sections("backup: {sync: true}\n").start().await.unwrap();
+    cluster.client().push_image("team/app", "v1", "first").await.unwrap();
+    let test_objects = || bucket.objects().into_keys().filter(|name| name.ends_with("/overwrite-test")).count();
+
+    let (code, page) = cluster.nodes[0].command("restore", &["--drill"]).await;
+    assert_eq!((code, test_objects()), (0, 0), "{page}");
+
+    is_locked.store(true, Relaxed);
+    let (code, page) = cluster.nodes[0].command("restore", &["--drill", "--no-record"]).await;
+    assert_eq!((code, test_objects()), (0, 0), "{page}");
+    let (code, page) = cluster.nodes[0].command("restore", &["--drill"]).await;
+    assert!(code == 1 && page.contains(WARNING) && page.contains("RetentionPolicyNotMet"), "{code}: {page}");
+
+    cluster.nodes[0].stop().await.unwrap();
+    cluster.restart(0).await.unwrap();
+    wait_for("the problem", LIMIT, || async {
+        let status = cluster.nodes[0].status().await.ok()?;
+        status.problems.iter().any(|problem| problem.text.contains(WARNING)).then_some(())
+    })
+    .await;
+    cluster.client().push_image("team/app", "v2", "second").await.unwrap();
 }
 
 async fn adoption(cloud: Cloud) {

@@ -3,8 +3,8 @@
 //! lists that folder.
 //!
 //! Nothing is recorded if the drill only finds images that are known to be broken, or cannot use the store or its
-//! temporary directory. Apart from its result, a drill only writes a test object after a failed read. `status` shows a
-//! result within a minute. A restored cluster keeps it for as long as it keeps the earlier archive.
+//! temporary directory. Apart from its result, a drill only writes test objects. `status` shows a result within a
+//! minute. A restored cluster keeps it for as long as it keeps the earlier archive.
 
 use super::{format::Place, lineage::Parent, read, write};
 use anyhow::ensure;

@@ -4,7 +4,7 @@
 //! [`mod@format`] defines the objects, `write` writes them, and [`read`] finds and checks them. The `archiver` keeps
 //! the archive of a store up to date. `history` chooses between the archives of two stores, `restore` has the steps of
 //! a restore, and `lineage` links the archives of a registry. `drill` rehearses a restore, `last_drill` tells the cluster its
-//! result, and `check` finds and repairs damage for `verify`. Read `format` next.
+//! result, `overwrite` tests if the store allows a restore, and `check` finds and repairs damage for `verify`. Read `format` next.
 //!
 //! The archive has committed log entries and snapshots of the state, without secrets. In the secondary store, an entry
 //! is archived only after its objects were copied (`second_store::copier`). So every archived moment has its blobs.
@@ -19,6 +19,7 @@ pub(crate) mod last_drill;
 pub(crate) mod lineage;
 pub(crate) mod log;
 mod metrics;
+pub(crate) mod overwrite;
 pub(crate) mod progress;
 pub(crate) mod read;
 pub(crate) mod restore;

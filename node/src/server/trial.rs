@@ -1,7 +1,7 @@
 //! Tries the blob store at the start, so that the operator learns of a wrong permission or setting before a client does.
 
 use super::Node;
-use crate::backup::format::Place;
+use crate::backup::{format::Place, overwrite::overwrite_refusal};
 use flotilla_base::telemetry::Throttle;
 use flotilla_blobstore::{self as blobstore, Key};
 use std::{convert::Infallible, time::Duration};
@@ -27,12 +27,20 @@ impl Node {
         let (passed, tried) = oneshot::channel();
         let trials = async move {
             let warned = Throttle::default();
+            // The result is kept, because each test leaves an object in a store that rejects deletes.
+            let mut overwrite_test = None;
             while let Err(failure) = blobs.try_requests(&key).await {
                 // Other checks report a store that is away.
                 if let blobstore::Error::Unavailable { .. } = failure {
                     warned.warn(|| format!("a trial write failed, and is repeated: {failure}"));
                 } else {
-                    let problem = format!("a trial write failed, so pushes or their collection will fail: {failure}");
+                    if overwrite_test.is_none() {
+                        overwrite_test = overwrite_refusal(&*blobs, &place).await.ok();
+                    }
+                    let problem = match &overwrite_test {
+                        Some(Some(refusal)) => refusal.clone(),
+                        _ => format!("a trial write failed, so pushes or their collection will fail: {failure}"),
+                    };
                     if refusal.lock().replace(problem.clone()).is_none() {
                         error!("{problem}");
                     }

@@ -18,6 +18,7 @@ use crate::{
         history::{self, Newest, load_from_either},
         last_drill::Verdict,
         lineage::{Continuation, Lineage},
+        overwrite::overwrite_refusal,
         read::{Archive, Moment, Point},
         restore::{HOLD, Source, Successor, is_unrestorable},
     },
@@ -86,7 +87,7 @@ pub(crate) struct Options {
     pub undo_revocations: bool,
     /// Restore the images that were purged later, as far as the store still has their layers.
     pub undo_purges: bool,
-    /// Write the result of a drill of the last moment to the store, so that the cluster shows it in its status.
+    /// Let a drill of the last moment write to the store: a test of overwrites, and its result for the status of the cluster.
     pub record: bool,
 }
 
@@ -316,7 +317,8 @@ pub(crate) struct Drilled {
     pub is_complete: bool,
 }
 
-/// Restores the metadata in a temporary directory, and looks for all objects that it needs. With `hash`, reads them. Changes nothing.
+/// Restores the metadata in a temporary directory, and looks for all objects that it needs. With `hash`, reads them. It writes
+/// only its result and test objects.
 ///
 /// # Errors
 /// If the moment cannot be restored, or the blob store cannot be read.
@@ -375,6 +377,10 @@ async fn run_drill(
     let Drill { reached, sha256, mut notes, took, found, .. } = drilled;
     let Verification { differences, differences_all, suspects, blobs, bytes, .. } = found;
     notes.extend(refusal);
+    if options.record && wanted.is_latest() {
+        // A drill also works with credentials that can only read. It then says that it could not record its result.
+        notes.extend(overwrite_refusal(&*store, &source.archive.place).await.unwrap_or_default());
+    }
     let age = clock::wall_ms().saturating_sub(reached.wall_ms) / 1_000;
     if wanted.is_latest() && age > OUTDATED_SECONDS {
         notes.push("the archive is outdated: if the cluster runs, the log of its leader has the reason".to_owned());

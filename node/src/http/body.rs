@@ -2,7 +2,7 @@
 
 use crate::registry::{self, BodyError};
 use bytes::{Bytes, BytesMut};
-use flotilla_base::limits::Pass;
+use flotilla_base::limits::{FREE_BYTES_MAX, Pass};
 use flotilla_blobstore::ByteStream;
 use futures_util::{Stream, StreamExt};
 use http_body::{Body as _, Frame, SizeHint};
@@ -43,6 +43,65 @@ pub(crate) enum Body {
         /// Number of bytes still to be sent.
         left: u64,
     },
+}
+
+impl Body {
+    /// The length, unless the body is a long stream. A client may take only a part of that: containerd pulls in chunks by asking
+    /// for the rest of a blob, and closing the response after one chunk.
+    pub(super) fn sent_at_once(&self) -> Option<u64> {
+        match self {
+            Self::Stream { left, .. } if *left > FREE_BYTES_MAX => None,
+            _ => self.size_hint().exact(),
+        }
+    }
+
+    /// Calls `report` with the number of bytes that the connection takes from the body, as soon as that is known.
+    pub(super) fn count_sent(&mut self, report: impl FnOnce(u64) + Send + Unpin + 'static) {
+        if let Some(length) = self.sent_at_once() {
+            return report(length);
+        }
+        if let Self::Stream { stream, left } = std::mem::replace(self, Self::Empty) {
+            let counted = Counted { stream, length: left, sent: 0, report: Some(report) };
+            *self = Self::Stream { stream: counted.boxed(), left };
+        }
+    }
+}
+
+/// A stream that reports how many bytes it has yielded: with its last piece, or when it is dropped before that.
+struct Counted<F: FnOnce(u64)> {
+    stream: ByteStream,
+    length: u64,
+    sent: u64,
+    report: Option<F>,
+}
+
+impl<F: FnOnce(u64)> Counted<F> {
+    fn finish(&mut self) {
+        if let Some(report) = self.report.take() {
+            report(self.sent);
+        }
+    }
+}
+
+impl<F: FnOnce(u64) + Unpin> Stream for Counted<F> {
+    type Item = Result<Bytes, flotilla_blobstore::Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let next = ready!(self.stream.poll_next_unpin(cx));
+        if let Some(Ok(bytes)) = &next {
+            self.sent += bytes.len() as u64;
+        }
+        if self.sent >= self.length {
+            self.finish();
+        }
+        Poll::Ready(next)
+    }
+}
+
+impl<F: FnOnce(u64)> Drop for Counted<F> {
+    fn drop(&mut self) {
+        self.finish();
+    }
 }
 
 impl http_body::Body for Body {

@@ -19,8 +19,6 @@ pub(super) struct Answered<'a> {
     pub(super) took: Duration,
     /// Bytes received of the request body.
     pub(super) received: u64,
-    /// Size of the response body, determined before it is sent.
-    pub(super) sent: u64,
 }
 
 /// Metrics of the HTTP server. Clones share the values.
@@ -59,7 +57,7 @@ impl Metrics {
         registry.register_collector(Box::new(metrics.requests.clone()));
         registry.register_collector(Box::new(distribution::Names(metrics.requests.clone())));
         let http = registry.sub_registry_with_prefix("flotilla_http");
-        http.register("response_bytes", "Bytes of response bodies, counted before they are sent", metrics.sent.clone());
+        http.register("response_bytes", "Bytes sent in response bodies, counted when each ends", metrics.sent.clone());
         http.register("connections", "Open client connections on the public port", metrics.connections.clone());
         let upload = registry.sub_registry_with_prefix("flotilla_upload");
         upload.register("bytes", "Bytes of blob uploads that were recorded or committed", metrics.uploaded.clone());
@@ -80,7 +78,12 @@ impl Metrics {
 
     pub(super) fn answered(&self, request: &Answered<'_>) {
         self.requests.record(request);
-        self.sent.inc_by(request.sent);
+    }
+
+    /// Counts the bytes that were sent of a response body.
+    pub(super) fn sent(&self, method: &http::Method, endpoint: &'static str, bytes: u64) {
+        self.requests.cell(method, endpoint).sent.observe(bytes as f64);
+        self.sent.inc_by(bytes);
     }
 
     pub(super) fn objected(&self, result: &'static str) {

@@ -3,6 +3,7 @@
 use super::{
     access_log::{AccessLog, CLIENT_GONE, Entry},
     audit::Who,
+    body::Body,
     connection::client::Client,
     exchange::Outcome,
     metrics::{Answered, InFlight, Metrics},
@@ -11,6 +12,7 @@ use super::{
 use crate::stateless::protocol::{PEER, STATELESS};
 use flotilla_base::telemetry::spans;
 use http::{StatusCode, request::Parts};
+use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field::Empty, info_span};
 
@@ -63,19 +65,46 @@ impl<'a> Record<'a> {
         work.instrument(self.trace_span.clone()).instrument(self.log_span.clone())
     }
 
-    /// `id` is the one that the client has got: at a stateless node, that of the member. `sent` is the length of the response's body.
-    pub(super) fn finish(mut self, id: &str, outcome: Outcome, sent: u64) {
+    /// `id` is the one that the client has got: at a stateless node, that of the member. The bytes of a long `body` are counted,
+    /// and its request is logged, when it ends.
+    pub(super) fn finish(mut self, id: &str, outcome: Outcome, body: &mut Body) {
         self.is_finished = true;
-        self.write(id, outcome, sent);
+        let status = outcome.status;
+        let took = self.count_response(outcome);
+        if let Some(sent) = body.sent_at_once() {
+            return self.write(id, status, took, sent);
+        }
+
+        // The body outlives the request. Short responses are spared these copies.
+        let metrics = self.metrics.clone();
+        let access_log = self.access_log.clone();
+        let log_span = self.log_span.clone();
+        let head = self.head.clone();
+        let endpoint = self.endpoint;
+        let id = id.to_owned();
+        let user = self.who.verified().map(str::to_owned);
+        body.count_sent(move |bytes| {
+            metrics.sent(&head.method, endpoint, bytes);
+            let client = head.extensions.get::<Client>().map(|client| client.0);
+            let entry = Entry { id: &id, head: &head, client, user: user.as_deref(), status, bytes, took };
+            log_span.in_scope(|| access_log.note(&entry));
+        });
     }
 
-    fn write(&self, id: &str, Outcome { status, received }: Outcome, sent: u64) {
+    /// Adds the response to the metrics and the trace. Returns the time until its headers.
+    fn count_response(&self, Outcome { status, received }: Outcome) -> Duration {
         let Self { head, endpoint, .. } = *self;
         let took = self.began.elapsed();
-        self.metrics.answered(&Answered { method: &head.method, endpoint, code: status, took, received, sent });
+        self.metrics.answered(&Answered { method: &head.method, endpoint, code: status, took, received });
 
         self.trace_span.record("http.response.status_code", i64::from(status));
         self.trace_span.record("otel.status_code", (status >= 500).then_some("error"));
+        took
+    }
+
+    fn write(&self, id: &str, status: u16, took: Duration, sent: u64) {
+        let head = self.head;
+        self.metrics.sent(&head.method, self.endpoint, sent);
 
         // Each stateless node probes each member once a second.
         if self.is_node_probe && status == StatusCode::OK {
@@ -91,7 +120,8 @@ impl<'a> Record<'a> {
 impl Drop for Record<'_> {
     fn drop(&mut self) {
         if !self.is_finished {
-            self.write(self.id, Outcome { status: CLIENT_GONE, received: 0 }, 0);
+            let took = self.count_response(Outcome { status: CLIENT_GONE, received: 0 });
+            self.write(self.id, CLIENT_GONE, took, 0);
         }
     }
 }

@@ -96,7 +96,7 @@ impl HttpServer {
             response.headers_mut().insert(header::CONTENT_LENGTH, headers::ZERO);
         }
 
-        record.finish(&id, outcome, bytes);
+        record.finish(&id, outcome, response.body_mut());
         if let Some(audit) = &self.setup().audit
             && let Some(line) = audit::line(&head, &route, &who, &id, &response)
         {

@@ -32,7 +32,6 @@ use flotilla_base::{
 };
 use futures_util::TryStreamExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
-use http_body::Body as _;
 use hyper::body::Incoming;
 use std::{io, sync::Arc};
 use tokio::sync::watch;
@@ -110,8 +109,7 @@ impl StatelessServer {
             *response.body_mut() = Body::Empty;
         }
 
-        let sent = response.body().size_hint().exact().unwrap_or_default();
-        record.finish(id_for_client.to_str().unwrap_or(&id), outcome, sent);
+        record.finish(id_for_client.to_str().unwrap_or(&id), outcome, response.body_mut());
         response
     }
 

@@ -7,9 +7,16 @@ use flotilla_tests::{
     http::{AnyBody, Client, Noise, OCI_MANIFEST, digest_of, empty, exchange, full},
     replay::{DOCKER_LIST, DOCKER_MANIFEST, Material, OCI_INDEX, Step, delete, get, head, post, put},
     seed::seed_tags,
+    wait::PATIENCE,
+    wait_for,
 };
 use http::{Method, Request, header};
-use std::time::Instant;
+use serde_json::Value;
+use std::{future::ready, time::Instant};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+};
 
 /// Entry 6.
 #[tokio::test]
@@ -52,6 +59,48 @@ async fn whatever_a_client_accepts_it_gets_the_stored_bytes_and_type() {
         }
     }
     run(&cluster, "accept", steps, &mut material).await;
+}
+
+/// With `concurrent_layer_fetch_buffer`, containerd asks for the rest of a layer, reads one chunk, and closes the response.
+#[tokio::test]
+async fn a_pull_in_chunks_counts_only_the_bytes_that_were_sent() {
+    const CHUNK: u64 = 1 << 20;
+    // Much more than the buffers of a socket take.
+    const SIZE: u64 = 64 * CHUNK;
+    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let node = &cluster.nodes[0];
+    let noise = Noise::new(9, SIZE);
+    let digest = noise.digest();
+    node.client().push_blob("team/app", &digest, noise.body()).await.unwrap();
+
+    // The last chunk is read to its end.
+    for start in [0, SIZE - CHUNK] {
+        let mut socket = TcpStream::connect(&node.http).await.unwrap();
+        let request = format!("GET /v2/team/app/blobs/{digest} HTTP/1.1\r\nhost: r\r\nrange: bytes={start}-\r\n\r\n");
+        socket.write_all(request.as_bytes()).await.unwrap();
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(socket.read_u8().await.unwrap());
+        }
+        socket.read_exact(&mut vec![0; CHUNK as usize]).await.unwrap();
+    }
+
+    let mut logged = wait_for("both lines of the access log", PATIENCE, || {
+        let log = node.log_text();
+        let lines = log.lines().flat_map(serde_json::from_str::<Value>);
+        let pulls = lines.filter(|line| line["target"] == "access" && line["http.method"] == "GET");
+        let blobs = pulls.filter(|line| line["http.path"].as_str().is_some_and(|path| path.ends_with(&digest)));
+        let bytes: Vec<u64> = blobs.filter_map(|line| line["http.bytes"].as_u64()).collect();
+        ready((bytes.len() == 2).then_some(bytes))
+    })
+    .await;
+    logged.sort_unstable();
+    assert!(logged[0] == CHUNK && logged[1] < SIZE / 2, "{logged:?}");
+
+    // The counter also has the short responses to probes.
+    let sent = logged[0] + logged[1];
+    let counted = node.metric("flotilla_http_response_bytes_total").await as u64;
+    assert!((sent..sent + CHUNK).contains(&counted), "{counted} of {sent}");
 }
 
 /// Entry 8.

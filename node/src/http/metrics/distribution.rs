@@ -83,7 +83,7 @@ impl Collector for Names {
         let name = "registry_http_response_size_bytes";
         let mut bytes = encoder.encode_descriptor(
             name,
-            "Size of response bodies, counted before they are sent. Labels: `handler`",
+            "Bytes sent in each response body. Labels: `handler`",
             None,
             MetricType::Histogram,
         )?;
@@ -107,19 +107,15 @@ mod tests {
         let mut registry = Registry::default();
         let metrics = Metrics::new(&mut registry);
         let options: Method = Method::OPTIONS;
-        let request = |method, endpoint, code, ms, received, sent| Answered {
-            method,
-            endpoint,
-            code,
-            took: Duration::from_millis(ms),
-            received,
-            sent,
+        let request = |method: &Method, endpoint: &'static str, code, ms, received, sent| {
+            metrics.answered(&Answered { method, endpoint, code, took: Duration::from_millis(ms), received });
+            metrics.sent(method, endpoint, sent);
         };
-        metrics.answered(&request(&Method::PATCH, "upload", 202, 7, 1_000_000, 0));
-        metrics.answered(&request(&Method::PUT, "upload", 201, 40_000, 0, 0));
-        metrics.answered(&request(&Method::GET, "manifest", 200, 1, 0, 700));
-        metrics.answered(&request(&Method::GET, "manifest", 404, 1, 0, 90));
-        metrics.answered(&request(&options, "something new", 999, 1, 0, 0));
+        request(&Method::PATCH, "upload", 202, 7, 1_000_000, 0);
+        request(&Method::PUT, "upload", 201, 40_000, 0, 0);
+        request(&Method::GET, "manifest", 200, 1, 0, 700);
+        request(&Method::GET, "manifest", 404, 1, 0, 90);
+        request(&options, "something new", 999, 1, 0, 0);
         let _running = metrics.begin("uploads");
 
         let text = page(&[&registry], Format::Plain).unwrap();

@@ -110,15 +110,17 @@ impl Requests {
         self.in_flight[endpoint].fetch_add(by, Relaxed);
     }
 
+    pub(super) fn cell(&self, asked: &http::Method, label: &'static str) -> &Cell {
+        self.cells[endpoint(label)][method(asked)].get_or_init(|| Box::new(Cell::new()))
+    }
+
     pub(super) fn record(&self, request: &Answered<'_>) {
-        let cell = &self.cells[endpoint(request.endpoint)][method(request.method)];
-        let cell = cell.get_or_init(|| Box::new(Cell::new()));
+        let cell = self.cell(request.method, request.endpoint);
         if let Some(count) = cell.codes.get(usize::from(request.code).wrapping_sub(100)) {
             count.fetch_add(1, Relaxed);
         }
         cell.seconds.observe(request.took.as_secs_f64());
         cell.received.observe(request.received as f64);
-        cell.sent.observe(request.sent as f64);
     }
 
     /// Cells in use: endpoint, method and counts.

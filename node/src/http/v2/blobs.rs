@@ -86,17 +86,31 @@ async fn get_cached(
     add_event(request, grant.repository(), digest, size);
     let is_hit = matches!(source, Source::Store(..));
     let mut response = respond(request, grant, &digest, size, Some(source)).await?;
-    let bytes = match response.body() {
-        Body::Stream { left, .. } => *left,
-        // The client reads it from the store.
-        _ if response.status() == StatusCode::TEMPORARY_REDIRECT => size,
-        // A stateless node sends it.
-        _ if blocks::is_in_place_of_blob(&response) => size,
-        _ => 0,
-    };
-    proxy.served(Kind::Blob, bytes, is_hit);
+    if response.status() == StatusCode::TEMPORARY_REDIRECT || blocks::is_in_place_of_blob(&response) {
+        proxy.served(Kind::Blob, bytes_sent_by_others(&request.head.headers, &digest, size), is_hit);
+    } else {
+        let proxy = proxy.clone();
+        response.body_mut().count_sent(move |bytes| proxy.served(Kind::Blob, bytes, is_hit));
+    }
     mark_degraded(&mut response, degraded);
     Ok(response)
+}
+
+/// Estimates the bytes that a client gets from the store or from a stateless node.
+fn bytes_sent_by_others(fields: &HeaderMap, digest: &Digest, size: u64) -> u64 {
+    match wanted(fields, digest, size) {
+        Wanted::Whole => size,
+        // A further chunk, or a resumed download. The client's first request has counted the whole blob.
+        Wanted::Part(part) if part.start > 0 && has_open_range(fields) => 0,
+        Wanted::Part(part) => part.end - part.start,
+        Wanted::Parts(parts) => parts.iter().map(|part| part.end - part.start).sum(),
+        Wanted::Nothing => 0,
+    }
+}
+
+/// True if the request asks for everything from some offset on.
+fn has_open_range(fields: &HeaderMap) -> bool {
+    fields.get(header::RANGE).is_some_and(|range| range.as_bytes().ends_with(b"-"))
 }
 
 /// Queues the event about a pull. As in registry:2, this includes requests for a part, and for a blob that the client has.
@@ -213,7 +227,7 @@ async fn respond(
         // and a store would answer its lists of ranges with the whole blob.
         let wanted = wanted(fields, digest, size);
         let may_be_lazy = matches!(wanted, Wanted::Part(_))
-            && !fields.get(header::RANGE).is_some_and(|range| range.as_bytes().ends_with(b"-"))
+            && !has_open_range(fields)
             && !request.http_server.registry().settings().redirects_closed_ranges;
         let may_redirect = is_direct && !needs_our_etag && !may_be_lazy && !ollama::asks_for_location(fields);
         let redirectable =
@@ -326,4 +340,21 @@ pub(crate) async fn delete(
 ) -> Result<Response<Body>, Error> {
     let effect = request.http_server.registry().delete_blob(&request.grant(name)?, digest).await?;
     Ok(deleted(effect, REFERENCED))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirected_pull_in_chunks_counts_each_byte_once() {
+        let digest: Digest = format!("sha256:{}", "0".repeat(64)).parse().unwrap();
+        let count = |range: &'static str| {
+            let fields = HeaderMap::from_iter([(header::RANGE, HeaderValue::from_static(range))]);
+            bytes_sent_by_others(&fields, &digest, 100)
+        };
+        assert_eq!(bytes_sent_by_others(&HeaderMap::new(), &digest, 100), 100);
+        assert_eq!(["bytes=0-", "bytes=40-", "bytes=80-"].map(count), [100, 0, 0]);
+        assert_eq!(["bytes=0-39", "bytes=40-99", "bytes=0-9,-5"].map(count), [40, 60, 15]);
+    }
 }

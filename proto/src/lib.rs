@@ -15,6 +15,7 @@ pub mod browse;
 pub mod metadata;
 pub mod oci;
 pub mod pattern;
+pub mod tag_pattern;
 pub mod time;
 pub mod trust;
 pub mod units;

@@ -1,8 +1,9 @@
 //! Patterns of repositories and tags: `*` matches any text without a slash, and `**` any text.
 //!
-//! Rules for retention and immutable tags can also use `?` and character classes ([`matches_with_classes`]).
+//! Patterns of tags, and the repositories of retention and immutable tags, can also use `?` and character classes
+//! ([`matches_with_classes`]).
 
-use crate::wire::metadata::{KeepRules, TagSet};
+use crate::wire::metadata::TagSet;
 
 /// Number of tokens whose states fit into one word, beside the state after the last one.
 const TOKENS_PER_PASS: usize = 63;
@@ -62,6 +63,17 @@ pub fn sample_name(pattern: &str) -> Option<String> {
     Some(tokens_with_classes(pattern)?.into_iter().map(letter).collect())
 }
 
+/// The glob that a pattern would mean as a regular expression.
+pub fn as_glob(pattern: &str) -> Option<String> {
+    pattern.contains(".*").then(|| pattern.replace(".*", "*"))
+}
+
+/// The warning about a pattern that matches nothing. `kind` is `tag` or `repository`.
+pub fn unmatched_warning(pattern: &str, kind: &str, suggestion: Option<String>) -> String {
+    let advice = suggestion.map(|suggestion| format!("; did you mean `{suggestion}`?")).unwrap_or_default();
+    format!("`{pattern}` matches no existing {kind}{advice}")
+}
+
 impl TagSet {
     /// True if a repository matches one of `repositories`, and none of `except_repositories`.
     pub fn has_repository(&self, name: &str) -> bool {
@@ -69,8 +81,6 @@ impl TagSet {
         self.repositories.iter().any(is_match) && !self.except_repositories.iter().any(is_match)
     }
 }
-
-impl KeepRules {}
 
 /// `text` is one byte, or a run of stars.
 fn plain_token(text: &[u8]) -> Token {

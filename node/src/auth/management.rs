@@ -39,10 +39,11 @@ use flotilla_proto::{
         namespaces::namespace_of,
     },
     browse::Time,
-    metadata::CONFIGURATION_LEVEL,
+    metadata::{CONFIGURATION_LEVEL, VERSION_RANGES_LEVEL},
+    tag_pattern,
     wire::metadata as wire,
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// Maximum number of warnings in a plan.
 const WARNINGS_MAX: usize = 100;
@@ -80,6 +81,8 @@ pub(crate) struct AccessManagement<'a> {
     pub(super) records: &'a Records,
     pub(super) robots: &'a Robots,
     pub(super) logins: &'a StoredLogins,
+    /// Accounts that do not exist yet, and that plans treat as known.
+    pub(super) new_accounts: BTreeSet<String>,
 }
 
 impl AccessManagement<'_> {
@@ -265,8 +268,26 @@ fn next_policy(
     let cluster = view.cluster()?;
     succeed(&mut record, in_force, &cluster);
     plan.mistakes.extend(open_rules::check_successor(&mut record, in_force, has_auth, cluster.feature_level));
+    plan.mistakes.extend(refuse_early_range(&record, cluster.feature_level));
     plan.is_new &= plan.mistakes.is_empty();
     Ok((plan, record))
+}
+
+/// Nodes of the previous release would take a version range for a glob that matches nothing, and so protect no tag with it.
+fn refuse_early_range(record: &wire::Policy, level: u32) -> Option<ValidationError> {
+    if level >= VERSION_RANGES_LEVEL {
+        return None;
+    }
+    let keep = record.keep.clone().unwrap_or_default();
+    let sets = keep.immutable.iter().chain(keep.retention.iter().flat_map(|rule| &rule.set));
+    let of_sets = sets.flat_map(|set| set.tags.iter().chain(&set.except));
+    let of_permissions = record.rules.iter().flat_map(|rule| rule.tags.iter().chain(&rule.except));
+    let range = of_sets.chain(of_permissions).find(|pattern| tag_pattern::is_range(pattern))?;
+    Some(ValidationError {
+        place: "tags".to_owned(),
+        problem: format!("the version range `{range}` needs feature level {VERSION_RANGES_LEVEL}"),
+        fix: "run `flotillactl cluster upgrade` first".to_owned(),
+    })
 }
 
 /// The changes that a document with this text makes, and its record as the next version.

@@ -18,7 +18,7 @@ use crate::{
     remotes::{self, CheckedRemote, PasswordProblem},
     webhooks::namespace as webhooks,
 };
-use flotilla_base::config::Config;
+use flotilla_base::config::{Config, ReplicationRule};
 use flotilla_metadata::{self as metadata, View};
 use flotilla_proto::{
     admin::configuration::{ConfigurationPlan, PlanConfiguration},
@@ -384,6 +384,13 @@ impl<'a> Planner<'a> {
             Ok(None) | Err(PasswordProblem::Missing) => return Ok(()),
             Err(PasswordProblem::Invalid(problem)) => return Err(problem),
         };
+
+        if remote.kind == wire::RemoteKind::ReplicationRule
+            && let Ok(rule) = ReplicationRule::read(&json!(remote.settings))
+        {
+            let warnings = rule.warnings().into_iter().map(|warning| format!("{file}: {} {warning}", remote.name));
+            self.planned.report.warnings.extend(warnings);
+        }
 
         let settings = json!(remote.settings).to_string();
         match before {

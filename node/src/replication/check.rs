@@ -7,7 +7,7 @@
 //! were undeleted at the lost site.
 
 use super::{
-    link::{Course, End, Link, Pairings},
+    link::{Course, End, Link, Naming, Pairings},
     local::failed,
     selection::Selection as _,
     site::{decode, is_site},
@@ -110,7 +110,7 @@ impl Link {
         let mut met = site::Met::default();
         if !own.peer().is_empty() || is_site(&self.client).await? {
             let pairing = rule.is_push.then(|| wire::Pairing {
-                repositories: self.patterns(&rule.prefix),
+                repositories: Naming::of_other_registry(rule).patterns(rule),
                 copies_access: rule.access,
                 // The previous release would take this hash for `copies_access`.
                 access_hash: Bytes::new(),
@@ -197,7 +197,7 @@ impl Check {
             (&course.target, &course.source, &target, &before.target),
             (&course.source, &course.target, &source, &before.source),
         ] {
-            let names = changed(&earlier.survey, &now.survey, &from.prefix);
+            let names = changed(&earlier.survey, &now.survey, &from.naming);
             checked.changed.extend(names.into_iter().filter(|name| rule.has_repository(name.as_str())));
             if now.survey.used.len() >= IMAGES_MAX {
                 checked.remark =
@@ -246,7 +246,7 @@ impl Check {
         with_use: bool,
     ) -> Result<Arc<Surveyed>, Error> {
         let asked = site::GetSurvey {
-            repositories: self.link.patterns(&end.prefix),
+            repositories: end.naming.patterns(course.rule()),
             known: known.hash.clone(),
             silence_ms: with_use.then(|| if self.silence > SILENCE_MIN { millis(self.silence) } else { 0 }),
             access: course.rule().access.then(|| course.get_access()),
@@ -260,17 +260,17 @@ impl Check {
 }
 
 /// The repositories that are new, gone, or have another hash.
-fn changed(before: &site::Survey, now: &site::Survey, prefix: &str) -> Vec<RepositoryName> {
+fn changed(before: &site::Survey, now: &site::Survey, naming: &Naming) -> Vec<RepositoryName> {
     let [before, now] = [before, now]
         .map(|survey| BTreeSet::from_iter(survey.stamps.iter().map(|stamp| (&stamp.repository, &stamp.hash))));
-    (&before ^ &now).into_iter().filter_map(|(name, _)| name.strip_prefix(prefix)?.parse().ok()).collect()
+    (&before ^ &now).into_iter().filter_map(|(name, _)| naming.local(name)).collect()
 }
 
 impl Course {
     async fn report_use(&self, used: &[wire::RunningImage], from: &End, to: &End) -> Result<(), Error> {
         let rename = |image: &wire::RunningImage| {
-            let name = image.repository.strip_prefix(&from.prefix).filter(|name| self.rule().has_repository(name))?;
-            Some(wire::RunningImage { repository: format!("{}{name}", to.prefix), reference: image.reference.clone() })
+            let name = from.naming.local(&image.repository).filter(|name| self.rule().has_repository(name.as_str()))?;
+            Some(wire::RunningImage { repository: to.naming.there(name.as_str()), reference: image.reference.clone() })
         };
         let report =
             site::ReportUse { name: self.rule().name().to_owned(), used: used.iter().filter_map(rename).collect() };

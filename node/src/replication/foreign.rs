@@ -41,7 +41,7 @@ impl Course {
             } else {
                 remote.repositories().await?
             };
-            all.extend(names.iter().filter_map(|name| name.strip_prefix(&rule.prefix)?.parse::<RepositoryName>().ok()));
+            all.extend(names.iter().filter_map(|name| self.source.naming.local(name)));
         }
 
         // A repository that the source has deleted is only known here.
@@ -83,20 +83,29 @@ impl Place<'_> {
 }
 
 impl Pair<'_> {
+    /// Fails if the source lacks a repository that the rule names without a star.
+    pub(super) async fn source_tags(&self) -> Result<BTreeSet<Tag>, Error> {
+        let tags = self.source.tags().await?;
+        if tags.is_none() && self.course.rule().named_repositories().contains(&self.target.name) {
+            return Err(Error::Missing(format!("the repository {}", self.source.name)));
+        }
+        Ok(tags.unwrap_or_default())
+    }
+
+    /// The tags that the rule chooses, and after them all that may be attachments.
+    pub(super) fn candidates(&self, source: &BTreeSet<Tag>) -> Vec<Tag> {
+        let (named_after_digests, others): (Vec<&Tag>, Vec<&Tag>) =
+            source.iter().partition(|tag| named_after(tag.as_str()).is_some());
+        self.course.rule().choose(others).into_iter().chain(named_after_digests).cloned().collect()
+    }
+
     /// `task` has the time at which the source has deleted the repository, and an operator's wish to fetch removed tags again.
     pub(super) async fn compare_foreign(&self, task: &wire::Task) -> Result<Differences, Error> {
         let rule = self.course.rule();
         let recorded = self.recorded_tags()?;
         let target = &self.target.tags().await?.unwrap_or_default();
-        let source = self.source.tags().await?;
-        if source.is_none() && rule.named_repositories().contains(&self.target.name) {
-            return Err(Error::Missing(format!("the repository {}", self.source.name)));
-        }
-        let source = source.unwrap_or_default();
-        // The tags that may be attachments come after the images.
-        let (named_after_digests, others): (Vec<&Tag>, Vec<&Tag>) =
-            source.iter().partition(|tag| named_after(tag.as_str()).is_some());
-        let tags: Vec<Tag> = rule.choose(others).into_iter().chain(named_after_digests).cloned().collect();
+        let source = self.source_tags().await?;
+        let tags = self.candidates(&source);
         // Without the API, a new referrer shows as a new fallback tag.
         let lists_referrers = self.source.lists_referrers(tags.iter().find(|tag| rule.selects(tag.as_str()))).await?;
         let confirmed = task.confirmed && !self.course.is_push;

@@ -63,11 +63,39 @@ pub(super) struct Pairings {
 pub(super) struct End {
     pub(super) images: Arc<dyn Target>,
     pub(super) metadata: Metadata,
-    /// Start of the names of its repositories.
-    pub(super) prefix: String,
+    pub(super) naming: Naming,
     /// For the manifests that a foreign registry has under a tag `sha256-<hex>`: true for an image, false for a list of referrers.
     /// Each is read only once, because registries count and limit these reads.
     is_image: Mutex<HashMap<Digest, bool>>,
+}
+
+/// What the repositories of this site are called at one end.
+#[derive(Default)]
+pub(super) struct Naming {
+    /// The start of each name at this site, and what stands in its place at that end.
+    local_prefix: String,
+    prefix: String,
+}
+
+impl Naming {
+    pub(super) fn of_other_registry(rule: &ReplicationRule) -> Self {
+        Self { local_prefix: rule.local_prefix.clone(), prefix: rule.prefix.clone() }
+    }
+
+    /// The name or pattern at that end. `local` must be one of the rule's.
+    pub(super) fn there(&self, local: &str) -> String {
+        format!("{}{}", self.prefix, local.strip_prefix(&self.local_prefix).unwrap_or(local))
+    }
+
+    /// The name at this site; `None` if `there` lacks the prefix.
+    pub(super) fn local(&self, there: &str) -> Option<RepositoryName> {
+        format!("{}{}", self.local_prefix, there.strip_prefix(&self.prefix)?).parse().ok()
+    }
+
+    /// The rule's patterns of repositories at that end.
+    pub(super) fn patterns(&self, rule: &ReplicationRule) -> Vec<String> {
+        rule.repositories.iter().map(|pattern| self.there(pattern)).collect()
+    }
 }
 
 /// The way to all that a copy of images does not cover.
@@ -109,11 +137,6 @@ impl Link {
         format!("{}/{}", self.rule.remote.url, self.rule.prefix).trim_end_matches('/').to_owned()
     }
 
-    /// The patterns of the rule for names that have a prefix.
-    pub(super) fn patterns(&self, prefix: &str) -> Vec<String> {
-        self.rule.repositories.iter().map(|pattern| format!("{prefix}{pattern}")).collect()
-    }
-
     pub(super) fn other_site(&self) -> Result<Site, Error> {
         let other = self.sites.registry().metadata().view().and_then(|view| view.site_id()).map_err(failed)?;
         Ok(Site { way: Way::There(self.client.clone()), other, replicated: None })
@@ -138,15 +161,15 @@ impl Link {
         };
         let is_push = if rule.failover { is_home(own) } else { rule.is_push };
         let mut copier = Copier::new(rule.rate).with_platforms(rule.platforms.clone());
-        let prefix = rule.prefix.clone();
+        let naming = Naming::of_other_registry(rule);
         let there = if relation == Relation::Foreign {
             let remote = Arc::new(if is_push { self.remote().for_pushes() } else { self.remote() });
-            End::new(remote.clone(), Metadata::Foreign(remote), prefix)
+            End::new(remote.clone(), Metadata::Foreign(remote), naming)
         } else {
             copier = copier.allowing_gaps();
             let client = self.client.with_header(SITE, &format!("{} {}", theirs.id, theirs.epoch))?;
             let site = Site { replicated: Some(replicated(theirs)), ..self.other_site()? };
-            End::new(Arc::new(self.remote_with(client)), Metadata::Site(site), prefix)
+            End::new(Arc::new(self.remote_with(client)), Metadata::Site(site), naming)
         };
         let here = End::local(&self.sites, rule, own);
         let (source, target) = if is_push { (here, there) } else { (there, here) };
@@ -181,8 +204,8 @@ impl Course {
 }
 
 impl End {
-    fn new(images: Arc<dyn Target>, metadata: Metadata, prefix: String) -> Self {
-        Self { images, metadata, prefix, is_image: Mutex::default() }
+    fn new(images: Arc<dyn Target>, metadata: Metadata, naming: Naming) -> Self {
+        Self { images, metadata, naming, is_image: Mutex::default() }
     }
 
     pub(super) fn local(sites: &Sites, rule: &ReplicationRule, pairing: &wire::Pairing) -> Self {
@@ -191,11 +214,11 @@ impl End {
         // A replica takes what its home has accepted. A foreign source with gaps may be damaged, so the configuration decides.
         let allows_gaps = !pairing.peer().is_empty() || !rule.platforms.is_empty();
         let images = Local::new(sites.registry().clone(), rule.name(), replicated(pairing), allows_gaps);
-        Self::new(Arc::new(images), Metadata::Site(site), String::new())
+        Self::new(Arc::new(images), Metadata::Site(site), Naming::default())
     }
 
     pub(super) fn place(&self, repository: &RepositoryName) -> Result<Place<'_>, Error> {
-        let text = format!("{}{repository}", self.prefix);
+        let text = self.naming.there(repository.as_str());
         Ok(Place { end: self, name: text.parse().map_err(|error| Error::Invalid(format!("{text}: {error}")))? })
     }
 

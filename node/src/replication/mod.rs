@@ -20,6 +20,7 @@ mod check;
 mod compare;
 mod decision;
 mod deletions;
+mod dry_run;
 mod foreign;
 pub(crate) mod homes;
 mod job;
@@ -40,8 +41,10 @@ mod synced_tags;
 mod tests;
 mod times;
 mod untagged;
+mod versions;
 
 pub(crate) use cache::CacheUse;
+pub(crate) use dry_run::dry_run;
 pub(crate) use promotion::Promotion;
 pub(crate) use report::differences;
 pub(crate) use report::{Metrics, describe, steer};
@@ -117,9 +120,9 @@ impl Replication {
             return Vec::new();
         }
         let Ok(view) = self.metadata.view() else { return Vec::new() };
-        let problem = |rule: flotilla_proto::admin::replication::Rule| match self.has(&rule.name) {
-            true => Some(format!("replication {}: {}", rule.name, rule.problem?)),
-            false => Some(format!("replication {} {}", rule.name, report::ORPHANED)),
+        let problem = |rule: flotilla_proto::admin::replication::Rule| {
+            let problem = rule.problem.filter(|_| self.has(&rule.name))?;
+            Some(format!("replication {}: {problem}", rule.name))
         };
         let sites = homes::describe(&view).unwrap_or_default().into_iter();
         let of_sites = sites.filter_map(|site| Some(format!("replication {}: {}", site.id, site.problem?)));

@@ -1,41 +1,13 @@
 //! The repositories and tags that a rule means.
 
-use crate::{auth::matches, retention::is_among};
+use super::versions;
+use crate::auth::matches;
 use flotilla_base::config::ReplicationRule;
 use flotilla_proto::{
     oci::{Digest, Reference, RepositoryName, Tag, attachment},
+    tag_pattern::{is_among, is_range},
     wire::site::Item,
 };
-
-/// The order of tags by the numbers in them: `v1.9`, `v1.10-rc1`, `v1.10`.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Version {
-    /// False for a tag like `s390x` or `nightly-0131`. These rank below all that begin like `1.2` or `v1.2`.
-    begins_with_number: bool,
-    numbers: Vec<u64>,
-    is_release: bool,
-    suffix: String,
-    suffix_numbers: Vec<u64>,
-}
-
-impl Version {
-    /// `None` for a tag without a digit.
-    fn of(tag: &str) -> Option<Self> {
-        let is_digit = |letter: char| letter.is_ascii_digit();
-        let numbers =
-            |text: &str| text.split(|letter| !is_digit(letter)).filter_map(|digits| digits.parse().ok()).collect();
-        let rest = &tag[tag.find(is_digit)?..];
-        let (version, suffix) =
-            rest.split_at(rest.find(|letter: char| letter.is_ascii_alphabetic()).unwrap_or(rest.len()));
-        Some(Self {
-            begins_with_number: tag.trim_start_matches(['v', 'V']).starts_with(is_digit),
-            numbers: numbers(version),
-            is_release: suffix.is_empty(),
-            suffix: suffix.replace(is_digit, ""),
-            suffix_numbers: numbers(suffix),
-        })
-    }
-}
 
 /// What a rule of the configuration selects.
 pub(super) trait Selection {
@@ -113,11 +85,11 @@ impl Selection for ReplicationRule {
     }
 
     fn choose<'a>(&self, tags: impl IntoIterator<Item = &'a Tag>) -> Vec<&'a Tag> {
-        let named = tags.into_iter().filter(|tag| self.selects(tag.as_str()));
-        let (mut versions, others): (Vec<_>, Vec<_>) =
-            named.map(|tag| (Version::of(tag.as_str()), tag)).partition(|(version, _)| version.is_some());
-        versions.sort_unstable();
-        let newest = versions.into_iter().rev().take(self.newest.unwrap_or(usize::MAX));
-        others.into_iter().chain(newest).map(|(_, tag)| tag).collect()
+        let mut selected = Vec::from_iter(tags.into_iter().filter(|tag| self.selects(tag.as_str())));
+        if self.newest.is_some() && self.tags.iter().any(|pattern| is_range(pattern)) {
+            versions::remove_short_forms(&mut selected);
+        }
+        let (versions, others) = versions::newest_first(selected);
+        others.into_iter().chain(versions.into_iter().take(self.newest.unwrap_or(usize::MAX))).collect()
     }
 }

@@ -280,9 +280,30 @@ fn the_newest_tags_are_those_with_the_highest_versions() {
         ("newest: 1, tags: ['build-*']", "build-9 build-10 v99", "build-10"),
         ("newest: 2", "1.26.0 v1.27.0 1.27.1 s390x-latest amd64 nightly-20240101", "1.27.1 v1.27.0"),
         ("newest: 1", "2026-01-31 2026-02-01 2025-12-31", "2026-02-01"),
+        ("newest: 2", "3.22 3.23 20260127 260128 2026-01-29 2026.01.30 v20260131-3f9a", "3.23 3.22"),
+        ("newest: 2", "20251224 20260127 1.0 build-99", "1.0 20260127"),
+        ("newest: 2", "0.118.5 2025.11.3 2025.12.10 2026.1.5", "2026.1.5 2025.12.10"),
+        ("newest: 1", "2025.12.24 2026.01.27", "2026.01.27"),
+        ("tags: ['v?.[0-9]']", "v1.2 v1.10 v1.x", "v1.2"),
+        ("tags: ['^1', latest], except: ['=1.3']", "latest 1.2.0 1.2.0-rc1 1.2.0-slim 1.3.1 2.0.0", "latest 1.2.0"),
     ] {
         let tags: Vec<Tag> = tags.split(' ').map(|tag| tag.parse().unwrap()).collect();
         let found = rule(&format!("from: 'http://other.test', {keys}")).choose(&tags);
+        assert_eq!(found.into_iter().map(Tag::as_str).collect::<Vec<_>>().join(" "), chosen);
+    }
+}
+
+#[test]
+fn the_three_newest_releases_of_well_known_images() {
+    for (tags, chosen) in [
+        (include_str!("tag_lists/alpine.txt"), "3.23.3 3.23.2 3.23.0"),
+        (include_str!("tag_lists/postgres.txt"), "18.1 18.0 17.7"),
+        (include_str!("tag_lists/node.txt"), "25.5.0 25.4.0 25.3.0"),
+        (include_str!("tag_lists/kube-apiserver.txt"), "v1.35.0 v1.34.3 v1.34.2"),
+    ] {
+        let words = tags.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace);
+        let tags: Vec<Tag> = words.map(|tag| tag.parse().unwrap()).collect();
+        let found = rule("from: 'http://other.test', tags: ['>=0'], newest: 3").choose(&tags);
         assert_eq!(found.into_iter().map(Tag::as_str).collect::<Vec<_>>().join(" "), chosen);
     }
 }

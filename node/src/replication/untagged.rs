@@ -1,7 +1,7 @@
 //! `untagged`: a mirror also copies the images that have no tag. The distribution specification cannot list them, so this needs
 //! Harbor's own API.
 
-use super::{compare::Differences, decision::Action, link::Link, sync::Pair};
+use super::{compare::Differences, decision::Action, link::{Link, Naming}, sync::Pair};
 use flotilla_client::{
     harbor::{Api, Artifact},
     transfer::{Error, Remote},
@@ -17,7 +17,7 @@ impl Link {
     /// The repositories in the projects that the rule can match. Unlike Harbor's catalog, this includes those without tags.
     pub(super) async fn harbor_repositories(&self, source: &Remote) -> Result<Vec<String>, Error> {
         let harbor = required_api(source).await?;
-        let patterns = self.patterns(&self.rule.prefix);
+        let patterns = Naming::of_other_registry(&self.rule).patterns(&self.rule);
         let can_match = |project: &str| {
             let mut first_parts = patterns.iter().filter_map(|pattern| pattern.split('/').next());
             first_parts.any(|part| part.contains("**") || matches(part, project))

@@ -42,7 +42,7 @@ use flotilla_metadata::{
 use flotilla_proto::{
     admin::namespaces::{EACH_NAMESPACE, of_document},
     oci::attachment,
-    pattern::matches_with_classes,
+    tag_pattern::{is_among, matches_any},
     wire::metadata as wire,
 };
 use parking_lot::RwLock;
@@ -123,18 +123,9 @@ impl Latest {
     }
 }
 
-/// True if a tag matches one of `tags` and none of `except`.
-pub(crate) fn is_among(tag: &str, tags: &[String], except: &[String]) -> bool {
-    matches_any(tags, tag) && !matches_any(except, tag)
-}
-
 /// The keys `last`, `lastimages` and `lastpulled` of a rule.
 pub(crate) fn counts(rule: &wire::RetentionRule) -> wire::KeptCounts {
     rule.counts.unwrap_or(wire::KeptCounts { tags: rule.last, ..Default::default() })
-}
-
-fn matches_any(patterns: &[String], name: &str) -> bool {
-    patterns.iter().any(|pattern| matches_with_classes(pattern, name))
 }
 
 /// True if the patterns of a rule match the tag. Callers leave out attachments: a second signature moves their tag, and they are no

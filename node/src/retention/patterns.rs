@@ -2,7 +2,7 @@
 //! The usual causes are a regular expression, like `v.*` for `v*`, and a bare namespace, like `pay` for `pay/**`.
 
 use flotilla_metadata::{Error, View, query::Order};
-use flotilla_proto::{pattern::matches_with_classes, wire::metadata as wire};
+use flotilla_proto::{pattern::{as_glob, matches_with_classes, unmatched_warning}, tag_pattern, wire::metadata as wire};
 use std::collections::BTreeSet;
 
 /// Number of patterns that are checked in one rule, or in all permissions together.
@@ -31,13 +31,13 @@ pub(super) fn of_rule(view: &View, folder: &str, kind: RuleKind, set: &wire::Tag
     let has_any_repository = unmatched_repositories.len() < set.repositories.len();
     for (pattern, suggestion) in unmatched_repositories {
         if has_any_repository || suggestion.is_some() {
-            warnings.push(warning(pattern, "repository", suggestion));
+            warnings.push(unmatched_warning(pattern, "repository", suggestion));
         }
     }
 
     for pattern in set.except_repositories.iter().take(CHECKED_MAX) {
         if !has_repository(view, pattern, &is_visible)? {
-            warnings.push(warning(pattern, "repository", repository_suggestion(view, pattern, &is_visible)?));
+            warnings.push(unmatched_warning(pattern, "repository", repository_suggestion(view, pattern, &is_visible)?));
         }
     }
 
@@ -47,9 +47,9 @@ pub(super) fn of_rule(view: &View, folder: &str, kind: RuleKind, set: &wire::Tag
     let has_any_tag = set.tags.iter().any(|pattern| !unmatched.contains(pattern));
     let is_news = has_any_tag || has_any_repository && kind == RuleKind::Immutable;
     for pattern in patterns.into_iter().filter(|pattern| unmatched.contains(*pattern)) {
-        let suggestion = as_glob(pattern).filter(|glob| !unmatched.contains(glob) || looks_like_regex(pattern));
+        let suggestion = tag_pattern::suggestion(pattern, |glob| !unmatched.contains(glob));
         if is_news || suggestion.is_some() {
-            warnings.push(warning(pattern, "tag", suggestion));
+            warnings.push(unmatched_warning(pattern, "tag", suggestion));
         }
     }
     Ok(warnings)
@@ -67,26 +67,10 @@ pub(crate) fn of_permissions<'a>(
         if !has_repository(view, pattern, is_visible)?
             && let Some(suggestion) = repository_suggestion(view, pattern, is_visible)?
         {
-            warnings.push(warning(pattern, "repository", Some(suggestion)));
+            warnings.push(unmatched_warning(pattern, "repository", Some(suggestion)));
         }
     }
     Ok(warnings)
-}
-
-fn warning(pattern: &str, kind: &str, suggestion: Option<String>) -> String {
-    let advice = suggestion.map(|suggestion| format!("; did you mean `{suggestion}`?")).unwrap_or_default();
-    format!("`{pattern}` matches no existing {kind}{advice}")
-}
-
-/// The glob that a pattern would mean as a regular expression.
-fn as_glob(pattern: &str) -> Option<String> {
-    pattern.contains(".*").then(|| pattern.replace(".*", "*"))
-}
-
-/// `v1.*` can be meant as a glob, for versions that do not exist yet. `v.*` and `release-.*` hardly can.
-fn looks_like_regex(pattern: &str) -> bool {
-    let follows_no_number = |(at, _)| !pattern[..at].ends_with(|last: char| last.is_ascii_digit() || last == '*');
-    pattern.match_indices(".*").any(follows_no_number)
 }
 
 /// A similar pattern that matches a repository.
@@ -127,11 +111,11 @@ fn unmatched_tag_patterns(
             let Some(repository) = view.repository(&name)? else { continue };
             let mut after_tag = Vec::new();
             while !patterns.is_empty() {
-                let is_match = |tag: &str| patterns.iter().any(|pattern| matches_with_classes(pattern, tag));
+                let is_match = |tag: &str| patterns.iter().any(|pattern| tag_pattern::matches(pattern, tag));
                 let Some(tag) = view.list_tags(Order::Name, repository.id, &after_tag, 1, &is_match)?.pop() else {
                     break;
                 };
-                patterns.retain(|pattern| !matches_with_classes(pattern, &tag.name));
+                patterns.retain(|pattern| !tag_pattern::matches(pattern, &tag.name));
                 after_tag = tag.cursor;
             }
         }

@@ -1,5 +1,6 @@
 //! Requests and responses about replication. `/api/v1/cluster` has the same JSON for its rules.
 
+use super::{access::Password, remotes::RemoteSettings};
 use crate::browse::Time;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +37,48 @@ pub enum Order {
         /// Carry out the deletions that are stopped.
         delete: bool,
     },
+}
+
+/// Maximum number of copies that a [`ReplicationPlan`] names.
+pub const PLANNED_MAX: usize = 10_000;
+
+/// Asks what a rule would copy now. It reads both registries, and changes neither.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct PlanReplication {
+    /// Name of an existing rule. Give either this or `settings`.
+    pub rule: Option<String>,
+    /// A new or changed rule, as for `SetRemote`. It is not stored.
+    pub settings: Option<RemoteSettings>,
+    /// The password for `username` in `settings`, as for `SetRemote`.
+    pub password: Option<Password>,
+}
+
+/// The result of a dry run of a rule.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ReplicationPlan {
+    /// Number of tags and untagged images that would be copied.
+    pub images: u64,
+    /// Size of the manifests and blobs that the target lacks for them.
+    pub bytes: u64,
+    /// Number of those that the target has already.
+    pub present: u64,
+    /// The first 10,000 copies.
+    pub copies: Vec<PlannedCopy>,
+    /// Patterns that match nothing, and differences that the rule would leave.
+    pub warnings: Vec<String>,
+}
+
+/// A tag or an untagged image that a rule would copy.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PlannedCopy {
+    /// Its name at the target.
+    pub name: String,
+    /// Its size, without what the target has or an earlier copy brings.
+    pub bytes: u64,
 }
 
 /// Longest time for which a standby asks its home to hand over.

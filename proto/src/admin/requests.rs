@@ -24,7 +24,7 @@ use super::purge::{EmptyTrash, Purge, PurgeImage, PurgeSecondStore};
 use super::remotes::{DeleteRemote, ListRemotes, Remote, SetRemote};
 use super::renames::{RenameNamespace, RenameRepository};
 use super::replication::{
-    self, ConfirmSite, GetReplication, ListDifferences, PlanTakeover, Replication, SteerReplication, SteerSite,
+    self, ConfirmSite, GetReplication, ListDifferences, PlanReplication, PlanTakeover, Replication, SteerReplication, SteerSite,
 };
 use super::repositories::{self, GetChart, GetDescription, PlanTag, SetDescription, TagImage};
 use super::retention::{
@@ -163,6 +163,7 @@ macro_rules! with_admin_requests {
             }
             replication {
                 GetReplication => Replication;
+                PlanReplication => replication::ReplicationPlan;
                 SteerReplication => Replication;
                 SteerSite => replication::Site;
                 ListDifferences => Vec<replication::Item>;

@@ -92,6 +92,8 @@ pub const PURGE_PLANS_LEVEL: u32 = 8;
 /// Feature level from which several changes can take effect together, the state has upstreams, replication rules and pullers, and
 /// an admin can give a robot to a namespace.
 pub const CONFIGURATION_LEVEL: u32 = 8;
+/// Feature level from which the policy and the settings of namespaces can select tags by version ranges.
+pub const VERSION_RANGES_LEVEL: u32 = 8;
 /// Time for which the state remembers that an account has pulled a manifest, in milliseconds.
 pub const PULLER_HISTORY_MS: u64 = 90 * 24 * HOUR_MS;
 /// Maximum number of such records. Above it, the oldest ones are deleted.

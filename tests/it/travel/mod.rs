@@ -13,6 +13,7 @@ mod large_layers;
 mod many_images;
 mod mirrors;
 mod rules;
+mod selection;
 mod services;
 mod shapes;
 mod sites;

@@ -43,6 +43,7 @@ mod proxy;
 mod pullers;
 mod purge;
 mod replication;
+mod replication_plan;
 mod repository;
 mod retention;
 mod robot;

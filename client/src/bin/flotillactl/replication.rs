@@ -27,6 +27,9 @@ pub(crate) enum Replication {
         #[arg(long)]
         all: bool,
     },
+    /// Show what a replication rule would copy now, and how many bytes, without copying anything
+    #[command(after_help = "flotillactl replication plan vendor\nflotillactl replication plan --file replication.yml")]
+    Plan(crate::replication_plan::Plan),
     /// Fail over or fail back: make this site the home (primary) site for a rule's repositories
     ///
     /// The current home site rejects pushes until this site has caught up, and then becomes the standby site. If
@@ -83,6 +86,9 @@ pub(crate) enum Replication {
 
 pub(crate) async fn run(node: &Node, command: Replication) -> anyhow::Result<ExitCode> {
     let (rule, order, effect) = match command {
+        Replication::Plan(arguments) => {
+            return crate::replication_plan::run(node, arguments).await.map(|()| ExitCode::SUCCESS);
+        }
         Replication::Takeover { rule, dry_run: true, .. } => {
             let plan = node.open()?.ask(PlanTakeover { rule }).await?;
             let nothing = || "retention would remove nothing that the home keeps".to_owned();
@@ -180,7 +186,7 @@ async fn take_over(node: &Node, rule: String, force: bool) -> anyhow::Result<Exi
 
 fn status(all: &replication::Replication) -> anyhow::Result<()> {
     if all.rules.is_empty() && all.sites.is_empty() {
-        return line("no replication rule has run: see replication.rules, and flotillactl status");
+        return line("no replication rule runs here: see replication.rules, and flotillactl status");
     }
     for rule in &all.rules {
         line(&format!("{}, {} {}: {}", rule.name, rule.direction, rule.url, rule.state()))?;

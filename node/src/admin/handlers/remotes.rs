@@ -1,10 +1,18 @@
 //! Upstreams and replication rules in the replicated state.
 
 use super::prelude::*;
-use crate::remotes::{self, CheckedRemote, PasswordProblem};
+use crate::{
+    remotes::{self, CheckedRemote, PasswordProblem},
+    replication,
+};
+use flotilla_base::config::ReplicationRule;
 use flotilla_metadata::View;
 use flotilla_proto::{
-    admin::remotes::{DeleteRemote, ListRemotes, Remote, RemoteKind, SetRemote},
+    admin::{
+        access::Password,
+        remotes::{DeleteRemote, ListRemotes, Remote, RemoteKind, RemoteSettings, SetRemote},
+        replication::{PlanReplication, ReplicationPlan},
+    },
     wire::metadata::{self as wire, change_step::Kind},
 };
 
@@ -36,15 +44,45 @@ impl Handler for SetRemote {
     });
 
     async fn run(self, context: &Context) -> Result<()> {
-        let remote = CheckedRemote::new(stored_kind(self.kind), self.settings).map_err(Refused::Invalid)?;
         let view = context.view().await?;
-        let password = self.password.as_ref().map(|password| password.0.as_str());
-        match remote.step(password, view.remotes(remote.kind)?.get(&remote.name)) {
-            Ok(Some(step)) => store(context, view, step).await,
-            Ok(None) => Ok(()),
-            Err(PasswordProblem::Missing) => refuse!(Invalid, "`username` needs a password"),
-            Err(PasswordProblem::Invalid(problem)) => refuse!(Invalid, "{problem}"),
+        match record_after(&view, stored_kind(self.kind), self.settings, self.password)? {
+            Record::Changed(step) => store(context, view, step).await,
+            Record::Unchanged(_) => Ok(()),
         }
+    }
+}
+
+/// Only for admins, because it sends requests to an address of their choice.
+impl Handler for PlanReplication {
+    const PERMISSIONS: &[Requirement<Self>] = permissions![Admin];
+    const EFFECT: Effect<Self> = Effect::Reads;
+
+    async fn run(self, context: &Context) -> Result<ReplicationPlan> {
+        let view = context.view().await?;
+        let rule = match (self.rule, self.settings) {
+            (Some(name), None) => {
+                let (config, _) = remotes::merge(&context.node_config()?, &view)?;
+                let rule = config.replication.into_iter().find(|rule| rule.remote.name == name);
+                rule.ok_or_else(|| Refused::NotFound("there is no replication rule with this name".to_owned()))?
+            }
+            (None, Some(settings)) => {
+                let record = match record_after(&view, wire::RemoteKind::ReplicationRule, settings, self.password)? {
+                    Record::Changed(step) => step.remote.unwrap_or_default(),
+                    Record::Unchanged(record) => record,
+                };
+                let mut settings = remotes::settings_of(&record);
+                if !record.password.is_empty() {
+                    settings.insert("password".to_owned(), String::from_utf8_lossy(&record.password).into());
+                }
+                ReplicationRule::read(&serde_json::json!(settings)).map_err(Refused::Invalid)?
+            }
+            _ => refuse!(Invalid, "give either `rule` or `settings`"),
+        };
+        drop(view);
+
+        let name = rule.remote.name.clone();
+        let plan = replication::dry_run(rule, context.registry()).await;
+        Ok(plan.map_err(|error| Refused::Conflict(format!("the rule {name} would fail: {error:#}")))?)
     }
 }
 
@@ -59,6 +97,28 @@ impl Handler for DeleteRemote {
             refuse!(NotFound, "no {} with this name was set through the API", remotes::noun(kind));
         };
         store(context, view, remotes::deletion(kind, &self.name, &record)).await
+    }
+}
+
+enum Record {
+    Changed(wire::SetRemote),
+    Unchanged(wire::Remote),
+}
+
+/// Checks the settings and the password, and compares them with the record that has their name.
+fn record_after(
+    view: &View,
+    kind: wire::RemoteKind,
+    settings: RemoteSettings,
+    password: Option<Password>,
+) -> Result<Record> {
+    let remote = CheckedRemote::new(kind, settings).map_err(Refused::Invalid)?;
+    let before = view.remotes(kind)?.remove(&remote.name);
+    match remote.step(password.as_ref().map(|password| password.0.as_str()), before.as_ref()) {
+        Ok(Some(step)) => Ok(Record::Changed(step)),
+        Ok(None) => Ok(Record::Unchanged(before.unwrap_or_default())),
+        Err(PasswordProblem::Missing) => refuse!(Invalid, "`username` needs a password"),
+        Err(PasswordProblem::Invalid(problem)) => refuse!(Invalid, "{problem}"),
     }
 }
 

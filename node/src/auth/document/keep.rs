@@ -6,13 +6,13 @@ use flotilla_base::config;
 use flotilla_proto::{
     admin::namespaces::EACH_NAMESPACE,
     metadata::UNDO_MS,
-    oci::{RepositoryName, Tag},
+    oci::RepositoryName,
     pattern::sample_name,
-    time,
+    tag_pattern, time,
     wire::metadata as wire,
 };
 use serde_json::{Value, json};
-use std::{collections::BTreeSet, str::FromStr};
+use std::collections::BTreeSet;
 
 pub(super) const KEYS: &[&str] = &["immutable", "retention", "quotas", "undo", "ignorepulls"];
 const SET_KEYS: [&str; 4] = ["repositories", "exceptrepositories", "tags", "except"];
@@ -57,9 +57,9 @@ pub(crate) fn bytes(number: u64) -> String {
     in_unit(number, &units)
 }
 
-/// True if a pattern, which may have `?` and classes, can match a name of this type.
-fn is_extended_pattern_of<Name: FromStr>(pattern: &str) -> bool {
-    sample_name(pattern).is_some_and(|sample| sample.parse::<Name>().is_ok())
+/// True if a pattern, which may have `?` and classes, can match the name of a repository.
+fn is_extended_pattern(pattern: &str) -> bool {
+    sample_name(pattern).is_some_and(|sample| sample.parse::<RepositoryName>().is_ok())
 }
 
 fn set_fields(set: &wire::TagSet) -> String {
@@ -200,9 +200,8 @@ impl Reader {
     /// The fields `tags` and `except` of a rule.
     pub(super) fn tags(&mut self, place: &str, rule: &Value) -> (Vec<String>, Vec<String>) {
         let (tags, except) = (self.patterns(place, rule, "tags", "*"), self.texts(place, &rule["except"]));
-        for text in tags.iter().chain(&except).filter(|text| text.replace('*', "x").parse::<Tag>().is_err()) {
-            let fix = "use letters, digits, `._-`, and `*` for any text; regular expressions are not supported";
-            self.note(place, format!("`{text}` is not a valid tag pattern"), fix);
+        for text in tags.iter().chain(&except).filter(|text| !tag_pattern::is_valid(text)) {
+            self.note(place, format!("`{text}` is not a valid tag pattern"), tag_pattern::SYNTAX);
         }
         (tags, except)
     }
@@ -219,14 +218,7 @@ impl Reader {
 
     pub(super) fn tag_set(&mut self, place: &str, rule: &Value) -> wire::TagSet {
         let set = self.repository_set(place, rule);
-        let tags = self.patterns(place, rule, "tags", "*");
-        let except = self.texts(place, &rule["except"]);
-
-        for text in tags.iter().chain(&except).filter(|text| !is_extended_pattern_of::<Tag>(text)) {
-            let fix = "use letters, digits, `._-`, `*` for any text, `?` for one character, and classes like `[0-9]`; \
-                       regular expressions are not supported";
-            self.note(place, format!("`{text}` is not a valid tag pattern"), fix);
-        }
+        let (tags, except) = self.tags(place, rule);
         wire::TagSet { tags, except, ..set }
     }
 
@@ -236,7 +228,7 @@ impl Reader {
         let except_repositories = self.texts(place, &rule["exceptrepositories"]);
 
         let patterns = repositories.iter().chain(&except_repositories);
-        for text in patterns.filter(|text| !is_extended_pattern_of::<RepositoryName>(text)) {
+        for text in patterns.filter(|text| !is_extended_pattern(text)) {
             let fix = "use lower-case letters, digits, `._-/`, `*`, `**`, `?` and classes like `[0-9]`; no host, tag or `/` at the ends";
             self.note(place, format!("`{text}` is not a valid repository pattern"), fix);
         }

@@ -497,15 +497,15 @@ sections:
 syntax: |
   ## Patterns
 
-  Patterns are globs, not regular expressions, and must match the whole name. A repository pattern is written in lowercase, without a registry host, a tag, or a slash at either end.
+  Patterns are globs or [version ranges](#version-ranges), not regular expressions, and must match the whole name. A repository pattern is written in lowercase, without a registry host, a tag, or a slash at either end.
 
   | Syntax | Matches | Allowed in |
   | --- | --- | --- |
   | `*` | Any text without a slash. `pay/*` matches `pay/api`, but not `pay/ml/train`. | All patterns |
   | `**` | Any text. `pay/**` matches every repository below `pay`, but not `pay` itself. | All patterns |
-  | `?` | One character other than a slash. | `immutable` and `retention` |
-  | `[0-9a-f]` | One character of the class. | `immutable` and `retention` |
-  | `[^0-9]` or `[!0-9]` | One character that is neither in the class nor a slash. | `immutable` and `retention` |
+  | `?` | One character other than a slash. | All tag patterns, and repositories in `immutable` and `retention` |
+  | `[0-9a-f]` | One character of the class. | The same |
+  | `[^0-9]` or `[!0-9]` | One character that is neither in the class nor a slash. | The same |
   | `{team}` | The value of a placeholder. | `repositories` and `users` of `rules` |
 
   A placeholder has the same value in `repositories` and in `users`, so one rule can serve all teams. With `repositories: ["{team}/**"]` and `users: ["@team-{team}"]`, the members of `team-pay` get access to `pay/**`.
@@ -513,6 +513,18 @@ syntax: |
   - The name of a placeholder consists of letters, digits and `_`. Its value is one component of a repository name: lowercase letters and digits, with `.`, `_` or `-` between them.
   - Every entry of `users` must contain all placeholders of `repositories`. Additional placeholders match any such value.
   - In `users`, two placeholders must be separated by `/` or `:`.
+
+  ## Version ranges
+
+  In every `tags` and `except`, including those of [replication rules](replication.md), an entry that begins with `^`, `~`, `=`, `<` or `>` is a version range. It matches only releases: tags of one to three numbers, with an optional `v`. It never matches a pre-release (`1.2.0-rc1`), a variant (`1.2.0-alpine`) or a date (`20260127`). In the policy and in the settings of a namespace, ranges need [feature level 8](upgrading.md#level-8).
+
+  | Range | Matches |
+  | --- | --- |
+  | `">=0"` | All releases. |
+  | `"^1"` | The releases of 1.x: `1`, `1.4` and `v1.4.2`. |
+  | `"^1.0.0"` | The same, but only with three numbers. A tag needs at least as many numbers as the range writes, so use this form to leave out tags that move, such as `1` and `1.4`. |
+  | `"~1.4"` | `1.4` and its patch releases. |
+  | `">=1.4, <3"` | Releases that meet both bounds. Missing numbers count as 0. |
 
   ## Subjects
 

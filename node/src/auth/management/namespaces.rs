@@ -1,7 +1,7 @@
 //! Reads, plans and applies the document of a namespace.
 
 use super::{
-    AccessManagement, WARNINGS_MAX, compare,
+    AccessManagement, WARNINGS_MAX, compare, refuse_early_range,
     warnings::{about_patterns, loss},
 };
 use crate::{
@@ -192,6 +192,7 @@ pub(super) fn next_document(
     record.retention_matches_digest_tags = matches_digest_tags(&record, in_force, level);
 
     plan.mistakes.extend(check_cost(in_force, &record));
+    plan.mistakes.extend(refuse_early_range(&record, level));
     check_limits(limits, in_force, &record, &mut plan);
     (plan, record)
 }

@@ -32,6 +32,7 @@ impl RuleRun<'_> {
         if !rule.except.is_empty() || rule.newest.is_some() || !rule.platforms.is_empty() {
             hash.update(serde_json::to_vec(&(&rule.except, rule.newest, &rule.platforms))?);
         }
+        hash.update(&rule.local_prefix);
         if rule.untagged {
             hash.update("untagged");
         }

@@ -109,7 +109,7 @@ impl Input {
     }
 }
 
-fn read_secrets(file: &Path) -> anyhow::Result<BTreeMap<String, Password>> {
+pub(crate) fn read_secrets(file: &Path) -> anyhow::Result<BTreeMap<String, Password>> {
     // The parser's message could quote a secret.
     let secrets: Option<_> = serde_yaml_ng::from_str(&policy::read(file)?).map_err(|error| {
         let line = error.location().map_or(1, |location| location.line());

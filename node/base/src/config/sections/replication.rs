@@ -11,7 +11,10 @@ use crate::config::{
     load::Loader,
     value::{boolean, long_duration},
 };
-use flotilla_proto::oci::{RepositoryName, platform};
+use flotilla_proto::{
+    oci::{RepositoryName, platform},
+    tag_pattern,
+};
 use http::HeaderValue;
 use serde_json::{Map, Value};
 use std::time::Duration;
@@ -25,7 +28,9 @@ pub struct ReplicationRule {
     pub prefix: String,
     /// True for `to`, false for `from`.
     pub is_push: bool,
-    /// `repositories`
+    /// `into`, the start of the names here: empty, or with a slash at its end.
+    pub local_prefix: String,
+    /// Patterns of the names here: `repositories`, each after `local_prefix`.
     pub repositories: Vec<String>,
     /// `tags`
     pub tags: Vec<String>,
@@ -56,10 +61,11 @@ pub struct ReplicationRule {
 }
 
 const RULES: &str = "replication.rules";
-const FIELDS: [&str; 17] = [
+const FIELDS: [&str; 18] = [
     "name",
     "to",
     "from",
+    "into",
     "repositories",
     "tags",
     "interval",
@@ -82,9 +88,9 @@ const INTERVAL: Duration = Duration::from_secs(600);
 
 pub(in crate::config) const KEYS: &[Key] = keys! {
     /// Rules that copy images to or from other registries. A list of up to 32 entries of the form `{name, to or from,
-    /// repositories, tags, except, newest, platforms, interval, rate, overwrite, deletes, untagged, useragent, scans,
+    /// into, repositories, tags, except, newest, platforms, interval, rate, overwrite, deletes, untagged, useragent, scans,
     /// failover, access}`. See [replication](replication.md) for these fields. Each rule also accepts `username`,
-    /// `password`, `passwordfile`, `exec` and `trustedhosts`, which work as in `proxy`.
+    /// `password`, `passwordfile`, `exec`, `trustedhosts` and `ca`, which work as in `proxy`.
     key(RULES);
 };
 
@@ -103,7 +109,12 @@ impl Loader {
                 Ok(rule) if rules.iter().any(|earlier| earlier.remote.name == rule.remote.name) => {
                     self.mistake(&path, "another rule has this name", "give each its own `name`");
                 }
-                Ok(rule) => rules.push(rule),
+                Ok(rule) => {
+                    for warning in rule.warnings() {
+                        self.add_warning(&path, warning);
+                    }
+                    rules.push(rule);
+                }
                 Err(problem) => self.mistake(&path, problem, "see docs/replication.md"),
             }
         }
@@ -115,6 +126,15 @@ impl ReplicationRule {
     /// Reads an entry of `replication.rules`. Fails with the problem.
     pub fn read(item: &Value) -> Result<Self, String> {
         rule(item)
+    }
+
+    /// The probable mistakes in its tag patterns. Each is the rest of a sentence about the rule.
+    pub fn warnings(&self) -> Vec<String> {
+        let warning = |pattern: &String| {
+            let glob = tag_pattern::suggestion(pattern, |_| false)?;
+            Some(format!("has `{pattern}`, which is not read as a regular expression; did you mean `{glob}`?"))
+        };
+        self.tags.iter().chain(&self.except).filter_map(warning).collect()
     }
 }
 
@@ -149,10 +169,16 @@ fn rule(item: &Value) -> Result<ReplicationRule, String> {
     if format!("{prefix}x").parse::<RepositoryName>().is_err() || prefix.starts_with("v2/") {
         return Err("the path of the URL must be the start of the names of repositories, without `/v2`".to_owned());
     }
-    let repositories =
-        patterns(map, "repositories", is_pattern)?.ok_or("`repositories` is missing; `[\"**\"]` means all")?;
-    let is_tags = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte));
-    let tags = patterns(map, "tags", is_tags)?.unwrap_or_else(|| vec!["*".to_owned()]);
+    let local_prefix = local_prefix(map, is_push)?;
+    let repositories = patterns(map, "repositories", is_pattern)
+        .map_err(|_| "`repositories` must be a list of names in quotes, in which `*` and `**` stand for any text")?
+        .ok_or("`repositories` is missing; `[\"**\"]` means all")?;
+    let repositories = repositories.iter().map(|pattern| format!("{local_prefix}{pattern}")).collect();
+    let tag_patterns = |key: &str| {
+        patterns(map, key, tag_pattern::is_valid)
+            .map_err(|_| format!("`{key}` must be a list of patterns in quotes: {}", tag_pattern::SYNTAX))
+    };
+    let tags = tag_patterns("tags")?.unwrap_or_else(|| vec!["*".to_owned()]);
     let written = |key: &str| map.get(key).map(|_| text(map, key).unwrap_or_default());
     let interval = written("interval").map(|text| {
         long_duration(&text)
@@ -172,7 +198,7 @@ fn rule(item: &Value) -> Result<ReplicationRule, String> {
     let deletes = switch("deletes", failover)?;
     let scans = switch("scans", is_push)?;
     let access = switch("access", false)?;
-    let except = patterns(map, "except", is_tags)?.unwrap_or_default();
+    let except = tag_patterns("except")?.unwrap_or_default();
     let newest = written("newest")
         .map(|text| text.parse().ok().filter(|count| *count > 0).ok_or("`newest` must be a number from 1 on"))
         .transpose()?;
@@ -205,6 +231,7 @@ fn rule(item: &Value) -> Result<ReplicationRule, String> {
         remote,
         prefix,
         is_push,
+        local_prefix,
         repositories,
         tags,
         interval,
@@ -222,18 +249,25 @@ fn rule(item: &Value) -> Result<ReplicationRule, String> {
     })
 }
 
+fn local_prefix(map: &Map<String, Value>, is_push: bool) -> Result<String, &'static str> {
+    if !map.contains_key("into") {
+        return Ok(String::new());
+    }
+    if is_push {
+        return Err("`into` needs `from`; with `to`, write the prefix as the path of the URL");
+    }
+    let name = text(map, "into").and_then(|text| text.trim_end_matches('/').parse::<RepositoryName>().ok());
+    name.map(|name| format!("{name}/")).ok_or("`into` must be the start of the names of repositories, like `vendor`")
+}
+
+/// The value is not a list of valid patterns.
+struct InvalidPatterns;
+
 fn patterns(
     map: &Map<String, Value>,
     key: &str,
     is_valid: impl Fn(&str) -> bool,
-) -> Result<Option<Vec<String>>, String> {
-    let read = |value| {
-        let all = Vec::<String>::parse(value)
-            .ok()
-            .filter(|all| !all.is_empty() && all.iter().all(|pattern| is_valid(pattern)));
-        all.ok_or_else(|| {
-            format!("`{key}` must be a list of names in quotes, in which `*` and `**` stand for any text")
-        })
-    };
-    map.get(key).map(read).transpose()
+) -> Result<Option<Vec<String>>, InvalidPatterns> {
+    let are_valid = |all: &Vec<String>| !all.is_empty() && all.iter().all(|pattern| is_valid(pattern));
+    map.get(key).map(|value| Vec::<String>::parse(value).ok().filter(are_valid).ok_or(InvalidPatterns)).transpose()
 }

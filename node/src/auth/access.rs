@@ -274,7 +274,14 @@ impl Access {
             records,
             robots,
             logins,
+            new_accounts: BTreeSet::new(),
         })
+    }
+
+    /// The name with which a robot or a person logs in: that of the policy, without a prefix like `robot:` or `ldap:`.
+    pub(crate) fn login_name<'a>(&self, name: &'a str) -> &'a str {
+        let of_person = || name.split_once(':').filter(|(source, _)| self.sso().has(source)).map(|(_, login)| login);
+        name.strip_prefix(robots::PREFIX).or_else(of_person).unwrap_or(name)
     }
 
     /// The sources of workloads.

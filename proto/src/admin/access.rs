@@ -45,6 +45,9 @@ pub struct Policy {
 pub struct PlanPolicy {
     /// The document.
     pub text: String,
+    /// Users and `robot:NAME` accounts that the caller is about to create. The plan does not warn that they are unknown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub new_accounts: Vec<String>,
 }
 
 /// Makes a document the policy.
@@ -168,7 +171,7 @@ pub struct ImportRobot {
     /// robot, which only operators and admins manage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// Only check it.
+    /// Only check it. The answer is then true only if the import would change something.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
@@ -252,6 +255,9 @@ pub struct Robot {
     pub former_expires: Option<Time>,
     /// Day of its last use in UTC, like `2026-12-27`.
     pub last_used: Option<String>,
+    /// True if its secret was imported from Harbor and has not been rotated since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_harbor_secret: bool,
 }
 
 impl Robot {

@@ -91,6 +91,9 @@ pub struct PlanNamespace {
     pub namespace: String,
     /// The document as YAML or JSON.
     pub text: String,
+    /// Users and `robot:NAME` accounts that the caller is about to create. The plan does not warn that they are unknown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub new_accounts: Vec<String>,
 }
 
 /// Replaces the document of a namespace.

@@ -87,12 +87,14 @@ pub(crate) async fn run(node: &Node, command: Namespace) -> anyhow::Result<ExitC
             node.show(&asked.ask(GetNamespace { namespace }).await?, |settings| output::raw(&settings.text))?
         }
         Namespace::Plan { namespace, file } => {
-            let plan = asked.ask(PlanNamespace { namespace, text: policy::read(&file)? }).await?;
+            let plan = asked.ask(PlanNamespace { namespace, text: policy::read(&file)?, ..Default::default() }).await?;
             return policy::conclude(node, &plan, &file, false, NO_DOCUMENT);
         }
         Namespace::Apply { namespace, file, remove } => {
             let text = policy::read(&file)?;
-            let mut plan = asked.ask(PlanNamespace { namespace: namespace.clone(), text: text.clone() }).await?;
+            let mut plan = asked
+                .ask(PlanNamespace { namespace: namespace.clone(), text: text.clone(), ..Default::default() })
+                .await?;
             if plan.is_new {
                 let applied =
                     asked.ask(ApplyNamespace { namespace, text, replaces: plan.version, removes: remove }).await?;

@@ -56,7 +56,7 @@ pub(crate) async fn run(node: &Node, command: Policy) -> anyhow::Result<ExitCode
         Policy::Apply { file, remove } => (file, true, remove),
     };
     let (text, asked) = (read(&file)?, node.open()?);
-    let mut plan = asked.ask(PlanPolicy { text: text.clone() }).await?;
+    let mut plan = asked.ask(PlanPolicy { text: text.clone(), ..Default::default() }).await?;
     if applies && plan.is_new {
         let applied = asked.ask(ApplyPolicy { text, replaces: plan.version, removes }).await?;
         plan = Plan { blocks: plan.blocks, warnings: plan.warnings, ..applied };

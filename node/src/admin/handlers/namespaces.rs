@@ -67,7 +67,8 @@ impl Handler<DocumentPlan> for PlanNamespace {
 
     async fn run(self, context: &Context) -> Result<DocumentPlan> {
         let name = namespace(&self.namespace)?;
-        let planned = context.management()?.plan_namespace(name, &self.text, author(context)).await?;
+        let management = context.management()?.expecting(self.new_accounts);
+        let planned = management.plan_namespace(name, &self.text, author(context)).await?;
         with_trust(context, planned.plan, Some(name), planned.record).await
     }
 }

@@ -33,7 +33,8 @@ impl Handler<DocumentPlan> for PlanPolicy {
     const EFFECT: Effect<Self> = Effect::Reads;
 
     async fn run(self, context: &Context) -> Result<DocumentPlan> {
-        let (mut plan, record) = context.management()?.plan_with_record(&self.text).await?;
+        let management = context.management()?.expecting(self.new_accounts);
+        let (mut plan, record) = management.plan_with_record(&self.text).await?;
         if let (Sender::User(user), Some(next)) = (&context.sender, &record)
             && user.policy.role(&user.caller) == Role::Admin
             && auth::Policy::role_under(next.clone(), &user.caller) != Role::Admin

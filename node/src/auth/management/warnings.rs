@@ -31,6 +31,11 @@ const PARALLEL: usize = 8;
 const ROBOT_WARNINGS_MAX: usize = 50;
 
 impl AccessManagement<'_> {
+    /// For a caller who will create these accounts together with the document.
+    pub(crate) fn expecting(self, new_accounts: Vec<String>) -> Self {
+        Self { new_accounts: new_accounts.into_iter().collect(), ..self }
+    }
+
     pub(super) async fn warnings(&self, document: &Document) -> Result<Vec<Warning>, Error> {
         let exempt = document.trust.rules.iter().flat_map(|rule| &rule.exempt);
         let ignored =
@@ -64,7 +69,7 @@ impl AccessManagement<'_> {
         let groups = policy.as_ref().map_or(&document.groups, |policy| &policy.groups);
         let groups: BTreeSet<&str> = groups.iter().map(|group| group.name.as_str()).collect();
         let mut sso = Vec::new();
-        for name in names.into_iter().filter(|name| !name.starts_with('$')) {
+        for name in names.into_iter().filter(|name| !name.starts_with('$') && !self.new_accounts.contains(*name)) {
             let group = name.strip_prefix('@');
             let Some(template) = Template::of_callers(group.unwrap_or(name)) else { continue };
             let source = source_of(group.unwrap_or(name));

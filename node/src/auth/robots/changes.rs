@@ -2,8 +2,8 @@
 
 use super::{
     ALLOWED_MAX, Allowed, DAY_MS, IMPORTED_ALLOWED_MAX, LIFE_MS_MAX, Manager, NAME_BYTES_MAX, PREFIX, Robot, Robots,
-    SECRET_PREFIX, end_after, end_of, has_ended, is_full_name, is_of_operator, manager::refuse_ownership,
-    problems::leaver, short_name, stamp, unknown,
+    SECRET_PREFIX, end_after, end_of, has_ended, imported::is_imported, is_full_name, is_of_operator,
+    manager::refuse_ownership, problems::leaver, short_name, stamp, unknown,
 };
 use crate::auth::{
     Access,
@@ -398,6 +398,7 @@ fn describe(name: &str, shows_namespace: bool, record: wire::Robot, mono: u64) -
         expired: record.secret.as_ref().is_none_or(|secret| has_ended(secret, mono)),
         former_expires: record.former.as_ref().filter(|secret| !has_ended(secret, mono)).and_then(end),
         last_used: Some(record.used_day).filter(|day| *day > 0).and_then(day),
+        has_harbor_secret: record.secret.as_ref().is_some_and(is_imported),
         created_by: Some(record.created_by).filter(|user| !user.is_empty()),
         allow: record.allow,
     }

@@ -6,7 +6,7 @@
 use super::{
     Allowed, IMPORTED_ALLOWED_MAX, Manager, PREFIX, Robots,
     changes::{ensure_room, life_ms},
-    end_after, is_name,
+    end_after, is_name, time_left,
 };
 use crate::auth::{Access, Caller, NotVerified, records::Error};
 use flotilla_metadata::clock;
@@ -27,13 +27,26 @@ const HASH_BYTES: usize = 16;
 const SALT_BYTES_MAX: usize = 64;
 /// `created_by` of the robot of a project, which sets it apart from an operator's robot. It is stored, so it must not change.
 pub(in crate::auth) const CREATED_BY_HARBOR: &str = "Harbor (imported)";
+/// Each import computes the end of the secret anew, so two ends that are this close are the same.
+const END_TOLERANCE_MS: u64 = 60_000;
 
-fn is_imported(secret: &wire::RobotSecret) -> bool {
+pub(super) fn is_imported(secret: &wire::RobotSecret) -> bool {
     !secret.salt.is_empty()
 }
 
+/// True if two robots are equal in all that comes from Harbor.
+fn is_same_import(present: &wire::Robot, new: &wire::Robot, mono: u64) -> bool {
+    let (Some(present_secret), Some(new_secret)) = (&present.secret, &new.secret) else { return false };
+    let left_ms = |secret: &wire::RobotSecret| time_left(secret, mono).unwrap_or(u64::MAX);
+
+    let has_same_secret = present_secret.hash == new_secret.hash && present_secret.salt == new_secret.salt;
+    let has_same_end = left_ms(present_secret).abs_diff(left_ms(new_secret)) <= END_TOLERANCE_MS;
+    has_same_secret && has_same_end && present.allow == new.allow && present.created_by == new.created_by
+}
+
 impl Robots {
-    /// Returns false if a robot of this name has got its secret here: an import must not undo a rotation.
+    /// Returns false if a robot of this name has got its secret here: an import must not undo a rotation. A dry run also returns
+    /// false if the robot is already as requested.
     pub(crate) async fn import(&self, manager: &Manager, asked: ImportRobot) -> Result<bool, Error> {
         let ImportRobot { name, allow, expires, hash, salt, namespace, dry_run } = asked;
         if !is_name(&name) && !ImportRobot::is_foreign_name(&name) {
@@ -64,9 +77,6 @@ impl Robots {
             Some(robot) if robot.secret.as_ref().is_some_and(is_imported) => {}
             Some(_) => return Ok(false),
         }
-        if dry_run {
-            return Ok(true);
-        }
         let cluster = view.cluster()?;
         drop(view);
 
@@ -88,12 +98,20 @@ impl Robots {
             secret: Some(secret),
             life_ms: life_ms(LIFE)?,
             created_wall: present.as_ref().map_or(now, |robot| robot.created_wall),
+            used_day: present.as_ref().map_or(0, |robot| robot.used_day),
             created_by: if namespace.is_some() { CREATED_BY_HARBOR.to_owned() } else { String::new() },
             ..wire::Robot::default()
         };
-        let expected = present.and_then(|robot| robot.secret).unwrap_or_default().hash;
-        let change = wire::SetRobot { name: name.clone(), expected, robot: Some(record) };
-        self.propose(&name, change, &manager.receiver().name).await?;
+
+        let is_change = present.as_ref().is_none_or(|present| !is_same_import(present, &record, cluster.mono));
+        if dry_run {
+            return Ok(is_change);
+        }
+        if is_change {
+            let expected = present.and_then(|robot| robot.secret).unwrap_or_default().hash;
+            let change = wire::SetRobot { name: name.clone(), expected, robot: Some(record) };
+            self.propose(&name, change, &manager.receiver().name).await?;
+        }
         Ok(true)
     }
 

@@ -62,6 +62,31 @@ async fn an_imported_secret_works_until_it_expires_or_is_rotated() {
 }
 
 #[tokio::test]
+async fn a_dry_run_tells_if_an_import_would_change_the_robot() {
+    const DAY_MS: u64 = 24 * 3_600_000;
+
+    let access = &open_registry(FEATURE_LEVEL);
+    let robots = access.robots().unwrap();
+    let end = clock::wall_ms() + 30 * DAY_MS;
+    let imported = request(vec!["pay/**:pull".to_owned()], Some(Time(end)));
+    assert!(robots.import(&Manager::of_operator(), imported.clone()).await.unwrap());
+
+    for (next, is_change) in [
+        (imported.clone(), false),
+        (ImportRobot { allow: vec!["pay/**:pull,push".to_owned()], ..imported.clone() }, true),
+        (ImportRobot { hash: Password("0".repeat(32)), ..imported.clone() }, true),
+        (ImportRobot { salt: Password("other".to_owned()), ..imported.clone() }, true),
+        (ImportRobot { expires: Some(Time(end + DAY_MS)), ..imported.clone() }, true),
+        (ImportRobot { expires: None, ..imported.clone() }, true),
+        (ImportRobot { namespace: Some("pay".to_owned()), ..imported.clone() }, true),
+    ] {
+        let check = ImportRobot { dry_run: true, ..next };
+        assert_eq!(robots.import(&Manager::of_operator(), check.clone()).await.unwrap(), is_change, "{check:?}");
+    }
+    assert!(robots.import(&Manager::of_operator(), imported).await.unwrap(), "a repetition is no refusal");
+}
+
+#[tokio::test]
 async fn the_owners_of_a_namespace_manage_the_robots_of_its_project() {
     let access = &open_registry(FEATURE_LEVEL);
     let rules =

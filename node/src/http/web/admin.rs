@@ -264,13 +264,13 @@ impl Page<'_> {
 
     /// If somebody else has changed the policy meanwhile, the plan shows what the draft would take back.
     async fn plan_policy(&self, draft: &mut Draft) -> Result<DocumentPlan, Error> {
-        let plan = self.ask(PlanPolicy { text: draft.text.clone() }).await?;
+        let plan = self.ask(PlanPolicy { text: draft.text.clone(), ..Default::default() }).await?;
         if plan.version == draft.replaces {
             return Ok(plan);
         }
 
         draft.text = based_on(&draft.text, plan.version);
-        let mut plan = self.ask(PlanPolicy { text: draft.text.clone() }).await?;
+        let mut plan = self.ask(PlanPolicy { text: draft.text.clone(), ..Default::default() }).await?;
         let warning = format!(
             "Version {} was applied while you were editing. Check that these changes do not undo it.",
             plan.version

@@ -123,7 +123,9 @@ impl Page<'_> {
         }
         let text = form.apply(&namespace, settings.document).map_err(Error::Parameter)?.to_string();
         if self.form.get("confirmed").is_none() {
-            let mut plan = self.ask(PlanNamespace { namespace: namespace.clone(), text: text.clone() }).await?;
+            let mut plan = self
+                .ask(PlanNamespace { namespace: namespace.clone(), text: text.clone(), ..Default::default() })
+                .await?;
             if plan.version != replaces {
                 return Err(late().into());
             }

@@ -50,6 +50,24 @@ impl Refusals {
     }
 }
 
+/// The users and robots that this command imports, by their names in a policy. They come last, because without the policy they might
+/// be allowed to do everything. So the plans of the policy and of the namespaces must be told about them.
+#[derive(Default)]
+struct NewAccounts(Vec<String>);
+
+impl NewAccounts {
+    fn of(users: &UserPlan, robot_steps: &[robots::Step]) -> Self {
+        let imports = robot_steps.iter().filter(|step| matches!(step, robots::Step::Import(_)));
+        let robots = imports.map(|step| format!("robot:{}", step.name()));
+        Self(users.accepted.iter().cloned().chain(robots).collect())
+    }
+
+    /// Keeps a request small: there may be thousands of accounts, and as many documents.
+    fn named_in(&self, document: &str) -> Vec<String> {
+        self.0.iter().filter(|name| document.contains(name.as_str())).cloned().collect()
+    }
+}
+
 pub(super) async fn run(node: &Node, folder: &Folder, arguments: &Arguments) -> anyhow::Result<()> {
     let Projects { harbor, refuse_nested_groups, unreadable, projects, .. } = folder.yaml(folder::PROJECTS)?;
     let robots: Vec<Robot> = folder.yaml(folder::ROBOTS)?;
@@ -71,6 +89,7 @@ pub(super) async fn run(node: &Node, folder: &Folder, arguments: &Arguments) -> 
 
     let mut robot_steps = Vec::new();
     let mut users = UserPlan::default();
+    let mut new_accounts = NewAccounts::default();
     // By the time of `--finish`, people work here. The files must not bring back a member or a robot that they have removed.
     if !arguments.finish {
         let must_be_flat = refuse_nested_groups && !arguments.nested_groups;
@@ -82,12 +101,13 @@ pub(super) async fn run(node: &Node, folder: &Folder, arguments: &Arguments) -> 
         users = UserPlan::read(&registry, folder.users()?).await?;
         users.print()?;
         robot_steps = robots::plan(&registry, robots, &mut refusals).await?;
-        apply_policy(&registry, folder, arguments).await?;
+        new_accounts = NewAccounts::of(&users, &robot_steps);
+        apply_policy(&registry, folder, &new_accounts, arguments).await?;
     }
 
     let mut namespaces = Vec::new();
     for (name, extras) in projects {
-        match NamespacePlan::read(&registry, folder, &name, extras, arguments.finish).await {
+        match NamespacePlan::read(&registry, folder, &name, extras, &new_accounts, arguments.finish).await {
             Ok(plan) => {
                 plan.print()?;
                 namespaces.push(plan);
@@ -130,9 +150,14 @@ pub(super) async fn run(node: &Node, folder: &Folder, arguments: &Arguments) -> 
     ))
 }
 
-async fn apply_policy(registry: &admin::Node, folder: &Folder, arguments: &Arguments) -> anyhow::Result<()> {
+async fn apply_policy(
+    registry: &admin::Node,
+    folder: &Folder,
+    new_accounts: &NewAccounts,
+    arguments: &Arguments,
+) -> anyhow::Result<()> {
     let text = folder.text(folder::POLICY)?;
-    let plan = registry.ask(PlanPolicy { text: text.clone() }).await?;
+    let plan = registry.ask(PlanPolicy { text: text.clone(), new_accounts: new_accounts.named_in(&text) }).await?;
     policy::print_mistakes(&plan);
     ensure!(
         plan.mistakes.is_empty(),

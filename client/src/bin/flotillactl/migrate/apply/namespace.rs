@@ -1,5 +1,6 @@
 //! The plan for one namespace: its document and its owners, or with `--finish` only its retention, quota, webhooks and descriptions.
 
+use super::NewAccounts;
 use crate::{
     migrate::{
         NOBODY,
@@ -43,6 +44,7 @@ impl NamespacePlan {
         folder: &Folder,
         name: &str,
         mut extras: Extras,
+        new_accounts: &NewAccounts,
         finishes: bool,
     ) -> anyhow::Result<Self> {
         folder::check_namespace(name)?;
@@ -62,7 +64,9 @@ impl NamespacePlan {
             with_retention_of(written, &in_force)?
         };
 
-        let document_plan = registry.ask(PlanNamespace { namespace: name.to_owned(), text: document.clone() }).await?;
+        let new_accounts = new_accounts.named_in(&document);
+        let document_plan =
+            registry.ask(PlanNamespace { namespace: name.to_owned(), text: document.clone(), new_accounts }).await?;
         policy::print_mistakes(&document_plan);
         ensure!(document_plan.mistakes.is_empty(), "correct {}", folder.path(&file).display());
 

@@ -6,7 +6,7 @@ use crate::{
     output::{self, count},
 };
 use flotilla_client::admin;
-use flotilla_proto::admin::access::{DeleteRobot, ImportRobot, ListRobots};
+use flotilla_proto::admin::access::{self, DeleteRobot, ImportRobot, ListRobots};
 use std::collections::HashMap;
 
 pub(super) enum Step {
@@ -14,22 +14,22 @@ pub(super) enum Step {
     Delete(DeleteRobot),
 }
 
-/// Prints the changes, and lets the registry check each robot. A robot with the same rights is imported again, because its secret or its end may have changed.
+/// Prints the changes, and lets the registry check each robot. Only the registry can tell if a secret has changed.
 pub(super) async fn plan(
     registry: &admin::Node,
     robots: Vec<Robot>,
     refusals: &mut Refusals,
 ) -> anyhow::Result<Vec<Step>> {
     let listed = registry.ask(ListRobots {}).await?.robots;
-    let present: HashMap<String, Vec<String>> =
-        listed.into_iter().map(|robot| (robot.full_name(), robot.allow)).collect();
+    let present: HashMap<String, access::Robot> = listed.into_iter().map(|robot| (robot.full_name(), robot)).collect();
 
     output::line("== robots")?;
     let mut steps = Vec::new();
     let mut without_secret = 0;
     for Robot { name, namespace, allow, expires, secret, .. } in robots {
+        let before = present.get(&name);
         if allow.is_empty() {
-            if present.contains_key(&name) {
+            if before.is_some() {
                 output::line(&format!("- {name}"))?;
                 steps.push(Step::Delete(DeleteRobot { name }));
             }
@@ -37,27 +37,29 @@ pub(super) async fn plan(
         }
         let Some(SaltedHash { hash, salt }) = secret else {
             without_secret += 1;
-            if let Some(before) = present.get(&name).filter(|before| **before != allow) {
+            if let Some(before) = before.filter(|before| before.allow != allow) {
                 output::line(&format!(
                     "warning: {name} keeps {}, but has {} at Harbor",
-                    before.join(" "),
+                    before.allow.join(" "),
                     allow.join(" ")
                 ))?;
             }
             continue;
         };
 
-        let change = match present.get(&name) {
-            None => Some(format!("+ {name}  {}", allow.join(" "))),
-            Some(before) if *before == allow => None,
-            Some(before) => Some(format!("~ {name}  {}, in place of {}", allow.join(" "), before.join(" "))),
+        let change = match before {
+            None => format!("+ {name}  {}", allow.join(" ")),
+            Some(before) if before.allow == allow => format!("~ {name}  another secret or expiry date"),
+            Some(before) => format!("~ {name}  {}, in place of {}", allow.join(" "), before.allow.join(" ")),
         };
         let request = ImportRobot { name: name.clone(), allow, expires, hash, salt, namespace, dry_run: false };
         match registry.ask(ImportRobot { dry_run: true, ..request.clone() }).await {
             Ok(true) => {
-                output::lines("", change.as_slice())?;
+                output::line(&change)?;
                 steps.push(Step::Import(request));
             }
+            // It is up to date.
+            Ok(false) if before.is_some_and(|robot| robot.has_harbor_secret) => {}
             Ok(false) => output::line(&format!("warning: {name} has got its secret here, and stays as it is"))?,
             Err(error) => refusals.note(&name, error.into())?,
         }

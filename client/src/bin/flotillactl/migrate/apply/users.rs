@@ -15,8 +15,10 @@ const BATCH: usize = 1_000;
 
 #[derive(Default)]
 pub(super) struct UserPlan {
-    /// Lines of a password file. A user who is here already is imported again, because the password may have changed.
+    /// Lines of a password file, for the users who are new or have another password.
     imports: Vec<String>,
+    /// The names of those that the registry will accept.
+    pub(super) accepted: Vec<String>,
     removals: Vec<String>,
     changes: Vec<String>,
 }
@@ -33,6 +35,7 @@ impl UserPlan {
         let has_own_password: HashMap<String, bool> =
             listed.into_iter().map(|user| (user.name, !user.has_harbor_password)).collect();
 
+        let mut candidates = Vec::new();
         for User { name, hash, deleted } in users {
             ensure!(
                 !name.contains([':', '\n']),
@@ -51,18 +54,24 @@ impl UserPlan {
                 )),
                 (present, Some(hash)) if !deleted => {
                     plan.changes.extend(present.is_none().then(|| format!("+ {name}")));
-                    plan.imports.push(format!("{name}:{}\n", hash.0));
+                    candidates.push(format!("{name}:{}\n", hash.0));
                 }
                 _ => {}
             }
         }
 
         // The policy gives permissions by name, so the operator must see conflicting names before it is applied.
-        for lines in plan.imports.chunks(BATCH) {
+        for lines in candidates.chunks(BATCH) {
             let mut check = import_request(lines);
             check.dry_run = true;
-            let skipped = registry.ask(check).await.context("nothing was changed: cannot check users.yml")?.skipped;
-            plan.changes.extend(skipped.iter().map(|reason| format!("warning: not imported: {reason}")));
+            let checked = registry.ask(check).await.context("nothing was changed: cannot check users.yml")?;
+            plan.changes.extend(checked.skipped.iter().map(|reason| format!("warning: not imported: {reason}")));
+            plan.accepted.extend(checked.imported);
+
+            let is_up_to_date = |line: &String| {
+                line.split_once(':').is_some_and(|(name, _)| checked.existing.iter().any(|it| it == name))
+            };
+            plan.imports.extend(lines.iter().filter(|line| !is_up_to_date(line)).cloned());
         }
         Ok(plan)
     }

@@ -1,6 +1,5 @@
 //! Pushes and deletions in the two payload formats of Harbor's webhooks.
 
-use crate::webhooks::envelope;
 use flotilla_metadata::clock;
 use flotilla_proto::{
     oci::Digest,
@@ -13,6 +12,8 @@ use uuid::Uuid;
 pub(super) struct Context<'a> {
     pub(super) namespace: &'a str,
     pub(super) webhook: &'a str,
+    /// The login name of whoever has caused the event.
+    pub(super) operator: &'a str,
     /// Creation time of the repository, in Unix milliseconds.
     pub(super) created_wall: u64,
     pub(super) is_public: bool,
@@ -52,7 +53,7 @@ pub(super) fn body(format: HarborFormat, event: &wire::Event, context: &Context<
         _ => ("TEST", "flotilla.test"),
     };
     let request = event.request.clone().unwrap_or_default();
-    let operator = request.actor.as_ref().map_or("", envelope::name);
+    let operator = context.operator;
     let id = Uuid::from_slice(&event.id).unwrap_or_default().to_string();
     let data = json!({
         "resources": Vec::from_iter(resource(event, &request.host)),

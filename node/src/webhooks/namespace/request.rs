@@ -6,7 +6,7 @@ use crate::{
     auth::{Access, Caller, Pull, allows_origin},
     registry::new_id,
     webhooks::{
-        RegistryUrl,
+        RegistryUrl, envelope,
         sender::{Message, Redirects, Response, SendError, Sender},
     },
 };
@@ -209,7 +209,9 @@ impl Notifier {
             return Ok(Payload { media_type: "application/json", body });
         }
 
-        let mut context = harbor::Context { namespace, webhook: name, created_wall: 0, is_public: false };
+        let actor = event.request.as_ref().and_then(|request| request.actor.as_ref());
+        let operator = self.access.login_name(actor.map_or("", envelope::name));
+        let mut context = harbor::Context { namespace, webhook: name, operator, created_wall: 0, is_public: false };
         if let Ok(repository) = event.repository.parse::<RepositoryName>() {
             context.created_wall = view.repository(&repository)?.map_or(0, |record| record.created_wall);
             context.is_public = self.access.policy().grant::<Pull>(&Caller::Anonymous, &repository).is_ok();

@@ -25,6 +25,8 @@ const VARYING_FIELDS: [&str; 12] = [
 const TRANSLATE: &str = "flotillactl migrate harbor harbor.example.com --secrets robots.csv --users users.csv";
 const APPLY: &str = "flotillactl migrate harbor harbor.example.com --apply --yes";
 const VERIFY: &str = "flotillactl migrate harbor harbor.example.com --verify";
+/// The admin of all projects.
+const ANN: (&str, &str) = ("ann", USER_PASSWORD);
 
 impl Source {
     pub(super) async fn recorded() -> Self {
@@ -98,9 +100,9 @@ async fn status_of(node: &Node, login: (&str, &str), path: &str) -> u16 {
     node.client().send_body(Method::HEAD, path, &headers, empty()).await.unwrap().status.as_u16()
 }
 
-/// Pushes a new image as the admin of all projects. Returns the status of its manifest, and its digest.
-async fn push_as_ann(node: &Node, repository: &str, tag: &str, label: &str) -> (u16, String) {
-    let authorization = basic("ann", USER_PASSWORD);
+/// Pushes a new image. Returns the status of its manifest, and its digest.
+async fn push_as(node: &Node, login: (&str, &str), repository: &str, tag: &str, label: &str) -> (u16, String) {
+    let authorization = basic(login.0, login.1);
     let headers = [("authorization", authorization.as_str()), ("content-type", flotilla_tests::http::OCI_MANIFEST)];
     let config = json!({"label": label}).to_string();
     let digest = digest_of(config.as_bytes());
@@ -158,10 +160,10 @@ async fn the_teams_of_the_recorded_harbor_can_work_after_the_move() {
     changes_at_harbor_are_followed(&source, node, place).await;
     the_plan_equals_the_dry_run(place).await;
 
-    assert_eq!(push_as_ann(node, "shop/service-0", "v2", "within the quota").await.0, 201);
+    assert_eq!(push_as(node, ANN, "shop/service-0", "v2", "within the quota").await.0, 201);
     for (repository, second_push) in [("ml/app/cache", 201), ("ml/app", 403)] {
-        assert_eq!(push_as_ann(node, repository, "next", "first").await.0, 201);
-        assert_eq!(push_as_ann(node, repository, "next", "second").await.0, second_push, "{repository}");
+        assert_eq!(push_as(node, ANN, repository, "next", "first").await.0, 201);
+        assert_eq!(push_as(node, ANN, repository, "next", "second").await.0, second_push, "{repository}");
     }
     webhooks_equal_the_recording(node, &receiver).await;
 
@@ -227,7 +229,8 @@ fn shape(value: &Value) -> Value {
 }
 
 async fn webhooks_equal_the_recording(node: &Node, receiver: &Mock) {
-    let (_, digest) = push_as_ann(node, "pay/api", "next", "for the webhooks").await;
+    let robot = "robot$pay+ci";
+    let (_, digest) = push_as(node, (robot, ROBOT_SECRET), "pay/api", "next", "for the webhooks").await;
     node.ask(&["delete", &format!("pay/api@{digest}")]).await;
 
     let requests = std::cell::RefCell::new(Vec::new());
@@ -243,6 +246,8 @@ async fn webhooks_equal_the_recording(node: &Node, receiver: &Mock) {
         let expected = recorded[body["type"].as_str().unwrap()].take();
         assert_eq!(expected["content-type"], header(&request, "content-type"), "{body}");
         assert_eq!(shape(&body), shape(&expected["body"]));
+        let is_push = body["type"] == "PUSH_ARTIFACT" || body["type"] == "harbor.artifact.pushed";
+        assert_eq!(body["operator"] == robot, is_push, "{body}");
 
         // Argo CD Image Updater and Kargo read `tag`, and Keel reads the tag in `resource_url`. All three take the host from there.
         let data = body.get("event_data").unwrap_or(&body["data"]);
@@ -251,6 +256,67 @@ async fn webhooks_equal_the_recording(node: &Node, receiver: &Mock) {
         let names = json!({"name": "api", "namespace": "pay", "repo_full_name": "pay/api", "repo_type": "private"});
         assert_eq!(data["repository"], with(names, &json!({"date_created": data["repository"]["date_created"]})));
     }
+}
+
+#[tokio::test]
+#[ignore = "needs docker-registry"]
+async fn each_apply_warns_only_of_what_is_true_and_writes_only_what_has_changed() {
+    let source = Source::recorded().await;
+    source.harbor.edit(|state| {
+        state.project_mut("shop").unwrap().project["metadata"]["prevent_vul"] = "true".into();
+
+        // One robot may only push. Another one may pull in one project, and only push in a second one.
+        let may = |action: &str, project: &str| {
+            json!({"kind": "project", "namespace": project, "access": [{"action": action, "resource": "repository"}]})
+        };
+        for robot in &mut state.robots {
+            let only_pushes = robot["name"] == "robot$cluster";
+            robot["permissions"] =
+                if only_pushes { json!([may("push", "ci")]) } else { json!([may("pull", "pay"), may("push", "ml")]) };
+        }
+    });
+    let cluster = Cluster::builder().nodes(1).sections(crate::access::users::ENABLED).start().await.unwrap();
+    let node = &cluster.nodes[0];
+    let place = &source.shell_with_exports(node).await;
+
+    let left_out = ["Will stop working: robots that may push", "robot$cluster (in ci)", "robot$migration (in ml)"];
+    assert_has(&place.sh(TRANSLATE).await.unwrap(), &left_out);
+
+    // The operator adds a member, and misspells her name.
+    let document = place.path("harbor-migration/namespaces/pay.yml");
+    let mut edited: Value = serde_yaml_ng::from_str(&fs::read_to_string(&document).unwrap()).unwrap();
+    edited["rules"][0]["users"].as_array_mut().unwrap().push("karol".into());
+    fs::write(&document, edited.to_string()).unwrap();
+
+    let first = place.sh(APPLY).await.unwrap();
+    let unknown = Vec::from_iter(first.lines().filter(|line| line.contains("matches no one")));
+    assert_eq!(unknown, ["warning: `karol` matches no one: the registry has no such user"]);
+    assert_has(&first, &["+ frank", "+ bob", "and 3 robots"]);
+
+    // Harbor answers 412 to the copy until this setting is off.
+    source.harbor.edit(|state| state.project_mut("shop").unwrap().project["metadata"]["prevent_vul"] = "false".into());
+    let second = place.sh(&format!("{TRANSLATE}; {APPLY}")).await.unwrap();
+    assert_has(&second, &["trust rules that Harbor does not have now are kept", "and 0 robots"]);
+    assert!(!second.contains("has got its secret here"), "{second}");
+    assert_has(&node.ask(&["namespace", "get", "shop"]).await, &["severity"]);
+
+    // No image was copied, so there are differences, but none about a robot.
+    let verified = refusal(place, VERIFY).await;
+    let (warnings, differences): (Vec<&str>, Vec<&str>) =
+        verified.lines().partition(|line| line.starts_with("warning"));
+    assert_has(&warnings.join("\n"), &left_out);
+    assert!(differences.iter().all(|line| !line.contains("robot")), "{verified}");
+
+    let robots = fs::read_to_string(place.path("robots.csv")).unwrap();
+    let with_new_secret = robots.lines().map(|line| match line.starts_with("1,pay+ci,") {
+        true => "1,pay+ci,83d3d6f3e7cacb040423adf7ced63d21,salt",
+        false => line,
+    });
+    fs::write(place.path("robots.csv"), Vec::from_iter(with_new_secret).join("\n")).unwrap();
+    node.ask(&["robot", "rotate", "robot$pay+deploy"]).await;
+    let third = place.sh(&format!("{TRANSLATE}; {APPLY}")).await.unwrap();
+    assert_has(&third, &["~ robot$pay+ci", "robot$pay+deploy has got its secret here", "and 1 robot;"]);
+    assert_eq!(status_of(node, ("robot$pay+ci", "content"), "/v2/").await, 200);
 }
 
 #[tokio::test]

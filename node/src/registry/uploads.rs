@@ -116,12 +116,7 @@ impl Registry {
         let id = Uuid::new_v4();
         let session = self.open_new_session(grant, id, digest.algorithm()).await?;
         let result = self.finish_session(grant, session, digest, chunk).await;
-        if let Err(Error::DigestMismatch { .. }) = &result
-            && let Err(error) = self.cancel_upload(grant, id).await
-        {
-            info!(upload.id = %id, %error, "could not cancel a failed upload; it will expire");
-        }
-        result
+        self.cancel_if_failed(grant, id, result).await
     }
 
     /// The same without hashing, in a new session `id`. The body must end with an error unless its bytes have this digest.
@@ -133,7 +128,26 @@ impl Registry {
         body: Body,
     ) -> Result<Committed, Error> {
         let session = self.open_new_session(grant, id, digest.algorithm()).await?;
-        self.receive_and_commit(grant, session, digest, body, UploadHasher::Verified(digest)).await
+        let result = self.receive_and_commit(grant, session, digest, body, UploadHasher::Verified(digest)).await;
+        self.cancel_if_failed(grant, id, result).await
+    }
+
+    /// Ends the session of an upload in one request. No client knows its id, so nobody could resume it.
+    async fn cancel_if_failed(
+        &self,
+        grant: &Grant<Push>,
+        id: Uuid,
+        result: Result<Committed, Error>,
+    ) -> Result<Committed, Error> {
+        // A running commit may still succeed. After a failure of the metadata store, a further change would fail, too.
+        if let Ok(_) | Err(Error::CommitRunning(_) | Error::Metadata(_)) = &result {
+            return result;
+        }
+        match self.cancel_upload(grant, id).await {
+            Ok(()) | Err(Error::UploadUnknown(_)) => {}
+            Err(error) => info!(upload.id = %id, %error, "could not cancel a failed upload; it will expire"),
+        }
+        result
     }
 
     async fn open_new_session(&self, grant: &Grant<Push>, id: Uuid, algorithm: Algorithm) -> Result<Session, Error> {
@@ -218,8 +232,10 @@ impl Registry {
         let received = self.receive(&session, chunk.body, hasher).await?;
         let Some(object) = received.object else { return Ok(Upload { id, offset: from }) };
 
+        // The store may need minutes to join the parts of a large chunk, and after an error Docker sends the whole layer again.
+        let patience = self.0.settings.patience + Duration::from_secs(received.length >> 20);
         let registry = self.clone();
-        self.outlive(id, async move {
+        self.outlive(id, patience, async move {
             let segment = registry.store(object, received.length, received.sums).await?;
             registry.record_chunk(&session, segment, received.hasher.into_state().into()).await
         })
@@ -345,7 +361,7 @@ impl Registry {
         let has_several_objects = session.record.segments + u32::from(object.is_some()) > 1;
         let (id, at) = (session.id, session.record.offset);
         let (registry, running, request) = (self.clone(), self.0.commits.begin(id), grant.request());
-        self.outlive(id, async move {
+        self.outlive(id, self.0.settings.patience, async move {
             registry.0.check_duplicate(digest, &session.record).await?;
             let segment = match object {
                 Some(object) => Some(registry.store(object, length, sums).await?),
@@ -418,14 +434,15 @@ impl Registry {
         }
     }
 
-    /// Runs the work after the last byte of the body in its own task, and waits for the result as long as a request may wait.
+    /// Runs the work after the last byte of the body in its own task, and waits up to `patience` for the result.
     async fn outlive<T: Send + 'static>(
         &self,
         id: Uuid,
+        patience: Duration,
         task: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
         let task = self.0.lifecycle.spawn(task.in_current_span());
-        match timeout(self.0.settings.patience, task).await {
+        match timeout(patience, task).await {
             Ok(Ok(result)) => result,
             Ok(Err(error)) => Err(Error::Internal(format!("the commit task failed: {error}"))),
             Err(_) => Err(Error::CommitRunning(id)),

@@ -174,6 +174,11 @@ pub enum Error {
     Sink(#[source] io::Error),
 }
 
+/// Cause of an [`Error::Exchange`].
+#[derive(Debug, thiserror::Error)]
+#[error("the server sent the headers of a response, but no body")]
+pub(crate) struct MissingBody;
+
 impl Error {
     pub(crate) fn exchange(server: &Authority, source: impl Into<Source>) -> Self {
         Self::Exchange { address: server.to_string(), source: source.into() }
@@ -205,6 +210,11 @@ impl Error {
     pub fn is_distrust(&self) -> bool {
         let is_invalid = |error| matches!(error, Some(&rustls::Error::InvalidCertificate(_)));
         matches!(self.root(), Self::Certificate(_)) || self.chain().any(|error| is_invalid(error.downcast_ref()))
+    }
+
+    /// True if the body of a response has not begun within [`crate::http::Settings::first_byte_timeout`].
+    pub fn is_missing_body(&self) -> bool {
+        self.chain().any(|error| error.downcast_ref::<MissingBody>().is_some())
     }
 
     /// Response that rejected the request or its login, with all headers. For a login, it came from the token server.

@@ -11,7 +11,7 @@ pub use connect::{Connector, Guard, Stream};
 pub use proxies::Proxies;
 pub use trust::tls_config;
 
-use crate::{Error, OciError};
+use crate::{Error, OciError, error::MissingBody};
 use ::http::{HeaderMap, Method, Request, StatusCode, Uri, header, uri::Authority};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
@@ -45,6 +45,8 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Settings {
     /// PEM certificates of the trusted CAs; `None` for those of the system.
     pub authorities: Option<Vec<u8>>,
+    /// PEM certificates of CAs that are trusted in addition to those.
+    pub extra_authorities: Option<Vec<u8>>,
     /// PEM certificate chain and key for servers that request a client certificate.
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
     /// Proxies for all hosts except the local one.
@@ -53,6 +55,9 @@ pub struct Settings {
     pub connect_timeout: Duration,
     /// Longest wait from the request to the head of its response; `None` if the caller limits it.
     pub answer_timeout: Option<Duration>,
+    /// If set, a successful response to a `GET` is only returned once its body has begun, and this is the longest wait for that.
+    /// See [`Error::is_missing_body`].
+    pub first_byte_timeout: Option<Duration>,
     /// Maximum number of redirects to follow for `GET` and `HEAD`. Further ones are returned to the caller.
     pub redirects_max: usize,
     /// Send all requests to this Unix socket.
@@ -65,10 +70,12 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             authorities: None,
+            extra_authorities: None,
             identity: None,
             proxies: Proxies::from_env(),
             connect_timeout: Duration::from_secs(10),
             answer_timeout: None,
+            first_byte_timeout: None,
             redirects_max: 0,
             socket: None,
         }
@@ -84,6 +91,7 @@ struct Inner {
     pool: legacy::Client<Connector, Body>,
     connector: Connector,
     answer_timeout: Option<Duration>,
+    first_byte_timeout: Option<Duration>,
     redirects_max: usize,
 }
 
@@ -112,11 +120,12 @@ impl Client {
     }
 
     fn with(connector: Connector, settings: &Settings) -> Self {
-        let Settings { answer_timeout, redirects_max, .. } = *settings;
+        let Settings { answer_timeout, first_byte_timeout, redirects_max, .. } = *settings;
         Self(Arc::new(Inner {
             pool: pool_builder().build(connector.clone()),
             connector,
             answer_timeout,
+            first_byte_timeout,
             redirects_max,
         }))
     }
@@ -179,6 +188,7 @@ impl Client {
         if let Some(authorization) = self.0.connector.proxy_authorization(request.uri()) {
             request.headers_mut().insert(header::PROXY_AUTHORIZATION, authorization);
         }
+        let is_get = request.method() == Method::GET;
         let answer = self.0.pool.request(request);
         let answer = match self.0.answer_timeout {
             Some(limit) => {
@@ -191,7 +201,17 @@ impl Client {
             false => Error::exchange(&server, error),
         })?;
         let (head, body) = answer.into_parts();
-        Ok(Reply { status: head.status, headers: head.headers, redirected: false, redirected_to: None, body, server })
+        let (status, headers) = (head.status, head.headers);
+        let mut reply = Reply { status, headers, redirected: false, redirected_to: None, first: None, body, server };
+
+        if let Some(limit) = self.0.first_byte_timeout
+            && is_get
+            && status.is_success()
+        {
+            let first = timeout(limit, reply.chunk()).await;
+            reply.first = first.map_err(|_| Error::exchange(&reply.server, MissingBody))??;
+        }
+        Ok(reply)
     }
 }
 
@@ -212,6 +232,8 @@ pub struct Reply {
     pub redirected: bool,
     /// The URL that has answered after such a redirect.
     pub(crate) redirected_to: Option<Uri>,
+    /// The start of the body, if it was awaited together with the head.
+    first: Option<Bytes>,
     body: Incoming,
     server: Authority,
 }
@@ -219,6 +241,9 @@ pub struct Reply {
 impl Reply {
     /// Next part of the body; `None` at its end. An incomplete body is an error.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, Error> {
+        if let Some(first) = self.first.take() {
+            return Ok(Some(first));
+        }
         while let Some(frame) = self.body.frame().await {
             let frame = frame.map_err(|error| Error::exchange(&self.server, error))?;
             if let Ok(bytes) = frame.into_data() {

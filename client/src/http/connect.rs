@@ -61,9 +61,10 @@ impl Connector {
     /// # Errors
     /// [`Error::Certificate`] if a certificate or the key cannot be used.
     pub fn new(settings: Settings) -> Result<Self, Error> {
-        let Settings { authorities, identity, .. } = &settings;
-        let is_given = authorities.is_some() || identity.is_some();
-        let tls = is_given.then(|| trust::config(authorities.as_deref(), identity.clone())).transpose()?;
+        let Settings { authorities, extra_authorities, identity, .. } = &settings;
+        let is_given = authorities.is_some() || extra_authorities.is_some() || identity.is_some();
+        let load = || trust::config(authorities.as_deref(), extra_authorities.as_deref(), identity.clone());
+        let tls = is_given.then(load).transpose()?;
         Ok(Self::with(settings, tls))
     }
 
@@ -129,7 +130,7 @@ impl Connector {
         if target.scheme_str() != Some("https") {
             return Ok(MaybeHttpsStream::Http(transport.call(target).await.map_err(Into::into)?));
         }
-        let load = async || Ok::<_, BoxError>(tokio::task::spawn_blocking(|| trust::config(None, None)).await??);
+        let load = async || Ok::<_, BoxError>(tokio::task::spawn_blocking(|| trust::tls_config(None)).await??);
         let mut tls = self.tls.get_or_try_init(load).await?.clone();
         tls.alpn_protocols.extend(self.is_http2.then(|| b"h2".to_vec()));
         HttpsConnector::from((transport, tls)).call(target).await

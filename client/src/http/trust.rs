@@ -29,13 +29,20 @@ const BUNDLE_MAX: u64 = 16 << 20;
 /// # Errors
 /// [`Error::Certificate`] if there is no usable CA.
 pub fn tls_config(authorities: Option<&[u8]>) -> Result<ClientConfig, Error> {
-    config(authorities, None)
+    config(authorities, None, None)
 }
 
-/// The same, with a certificate chain and its key for the client.
-pub(super) fn config(authorities: Option<&[u8]>, identity: Option<(Vec<u8>, Vec<u8>)>) -> Result<ClientConfig, Error> {
-    let verifier = Verifier::new(authorities.map(certificates).transpose()?.unwrap_or_else(of_the_system))?;
-    config_with(Arc::new(verifier), identity)
+/// The same, with additional CAs, and with a certificate chain and its key for the client.
+pub(super) fn config(
+    authorities: Option<&[u8]>,
+    extra_authorities: Option<&[u8]>,
+    identity: Option<(Vec<u8>, Vec<u8>)>,
+) -> Result<ClientConfig, Error> {
+    let mut trusted = authorities.map(certificates).transpose()?.unwrap_or_else(of_the_system);
+    if let Some(extra) = extra_authorities {
+        trusted.extend(certificates(extra)?);
+    }
+    config_with(Arc::new(Verifier::new(trusted)?), identity)
 }
 
 /// A configuration that accepts any certificate of a server.

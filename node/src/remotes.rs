@@ -1,7 +1,8 @@
 //! Upstreams and replication rules that are set through the API, and stored in the replicated state.
 //!
 //! They have the same keys as in the configuration file, and each node adds them to the configuration that it has read from its file
-//! ([`merge`]). Admins are not root on the nodes, so they cannot name a file or a program.
+//! ([`merge`]). Admins are not root on the nodes, so they cannot name a file or a program. A record has one password,
+//! which is for its own URL, so the alternatives of an upstream are anonymous.
 
 use crate::proxy;
 use flotilla_base::config::{Config, ReplicationRule, Upstream};
@@ -18,8 +19,9 @@ pub(crate) const KINDS: [RemoteKind; 2] = [RemoteKind::Upstream, RemoteKind::Rep
 
 /// Largest settings, and longest password, in bytes.
 const BYTES_MAX: usize = 16 << 10;
-/// The keys that decide who receives the password.
-const RECEIVER_KEYS: [&str; 5] = ["remoteurl", "to", "from", "username", "trustedhosts"];
+/// The keys that decide who receives the password. Whoever chooses the CA can pose as the server.
+const RECEIVER_KEYS: [&str; 6] = ["remoteurl", "to", "from", "username", "trustedhosts", "ca"];
+const LOGIN_KEYS: [&str; 4] = ["username", "password", "passwordfile", "exec"];
 
 pub(crate) fn noun(kind: RemoteKind) -> &'static str {
     match kind {
@@ -50,15 +52,24 @@ impl CheckedRemote {
         if let Some(key) = ["passwordfile", "exec"].into_iter().find(|key| settings.contains_key(*key)) {
             return Err(format!("only the configuration file of a node can have `{key}`"));
         }
+        let alternatives = settings.get("alternatives").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+        if alternatives.iter().any(|alternative| LOGIN_KEYS.iter().any(|key| alternative.get(*key).is_some())) {
+            return Err("only the configuration file of a node can have credentials for an alternative".to_owned());
+        }
         let entry = json!(settings);
         if entry.to_string().len() > BYTES_MAX {
             return Err("the settings are larger than 16 KiB".to_owned());
         }
 
-        let name = match kind {
-            RemoteKind::Upstream => Upstream::read(&entry)?.name,
-            RemoteKind::ReplicationRule => ReplicationRule::read(&entry)?.remote.name,
+        let remote = match kind {
+            RemoteKind::Upstream => Upstream::read(&entry)?,
+            RemoteKind::ReplicationRule => ReplicationRule::read(&entry)?.remote,
         };
+        if remote.endpoints().any(|endpoint| endpoint.ca_file().is_some()) {
+            return Err("only the configuration file of a node can name a file in `ca`: use the PEM text".to_owned());
+        }
+
+        let name = remote.name;
         settings.insert("name".to_owned(), name.clone().into());
         Ok(Self { kind, name, settings })
     }

@@ -1,6 +1,7 @@
 //! The pull-through cache, with an upstream that records all requests. `FLOTILLA_PULLS` sets the number of simultaneous pulls
 //! of a new image (100; 1000 before a release). With `FLOTILLA_CACHE_ON_S3=1`, the tests of faults, size and speed use a bucket.
 
+mod fallback;
 mod faults;
 mod guide;
 mod habits;

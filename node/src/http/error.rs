@@ -242,7 +242,9 @@ pub(crate) fn classify(error: &Error) -> (StatusCode, ErrorCode) {
             proxy::Error::Untrusted { .. } => (StatusCode::FORBIDDEN, ErrorCode::Untrusted),
             proxy::Error::Away { limited: true, .. } => (StatusCode::TOO_MANY_REQUESTS, ErrorCode::TooManyRequests),
             proxy::Error::Away { limited: false, .. } => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
-            proxy::Error::Wrong(_) | proxy::Error::Unusable(..) => (StatusCode::BAD_GATEWAY, ErrorCode::Unavailable),
+            proxy::Error::Wrong(_) | proxy::Error::Unusable(..) | proxy::Error::Stalled(_) => {
+                (StatusCode::BAD_GATEWAY, ErrorCode::Unavailable)
+            }
             proxy::Error::Registry(error) => answer(error),
         },
         Error::Registry(error) => answer(error),

@@ -8,11 +8,15 @@
 //! *attempt*, which names these copies. Members that follow another member's download use its attempt. The attempt is also the id
 //! of the upload session, so the record of a stored blob tells every member which copies have turned out right.
 
-use super::{Error, Image, Kind, Proxy, nodes::ArrivingAtNode};
+use super::{
+    Error, Image, Kind, Proxy,
+    endpoint::Endpoint,
+    nodes::{ArrivingAtNode, members_deadline},
+};
 use crate::registry::{self, Body, BodyError, Committed};
 use bytes::Bytes;
 use flotilla_blobstore::fs::spool::{Spool, Writer};
-use flotilla_client::parallel::Limits;
+use flotilla_client::{parallel::Limits, registry::Blob};
 use flotilla_metadata::state::keys::Table;
 use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Digest, RepositoryName};
@@ -27,7 +31,11 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tokio::{sync::watch, task::JoinHandle, time::Instant};
+use tokio::{
+    sync::watch,
+    task::JoinHandle,
+    time::{Instant, timeout_at},
+};
 use tracing::{debug, warn};
 use uuid::Uuid;
 
@@ -40,11 +48,12 @@ const HOLDERS_MAX: usize = 100;
 /// Number of ended downloads that are remembered, and for how long.
 const ENDED_MAX: usize = 4_096;
 const ENDED_MEMORY: Duration = Duration::from_secs(60);
+const TOO_SHORT: &str = "sent fewer bytes than the blob has";
 
 /// State of a download.
 #[derive(Clone)]
 pub(super) enum Phase {
-    /// The head of the response has not arrived.
+    /// No byte has arrived, so clients get no response yet, and can still be sent an error.
     Asked,
     /// The bytes that have arrived are in the file.
     Arriving(Incoming),
@@ -103,7 +112,7 @@ impl Proxy {
             return phase.clone();
         }
         if running.len() >= RUNNING_MAX {
-            return watch::channel(Phase::Failed(self.upstream(image).away(true, Duration::ZERO))).1;
+            return watch::channel(Phase::Failed(Error::busy(&self.upstream(image).name))).1;
         }
         let (sender, receiver) = watch::channel(Phase::Asked);
         running.insert(key.clone(), receiver.clone());
@@ -115,7 +124,10 @@ impl Proxy {
             let end = match download.run().await {
                 Ok(()) => Phase::Stored,
                 Err(error) => {
-                    debug!("the download of blob {digest} of {} failed: {error}", image.repository());
+                    match error {
+                        Error::Wrong(_) => warn!("received wrong bytes for blob {digest}: {error}"),
+                        _ => debug!("the download of blob {digest} of {} failed: {error}", image.repository()),
+                    }
                     match sender.borrow().clone() {
                         Phase::Arriving(incoming) if download.is_complete => Phase::NotStored(incoming, error),
                         _ => Phase::Failed(error),
@@ -173,14 +185,17 @@ struct Begun {
     writer: Writer,
 }
 
-impl Download<'_> {
+impl<'a> Download<'a> {
     /// Downloads the blob from a node that is earlier in the order, or else from the upstream.
     async fn run(&mut self) -> Result<(), Error> {
-        let upstream = self.proxy.upstream(self.image);
+        let mut deadline = members_deadline();
         for node in self.proxy.earlier(&self.digest).await {
-            let Some(found) = self.proxy.blob_of(node, self.image, &self.digest, self.end()).await else { continue };
+            let answer = timeout_at(deadline, self.proxy.blob_of(node, self.image, &self.digest, self.end())).await;
+            let Ok(answer) = answer else { break };
+            let Some(found) = answer else { continue };
             let Some(ArrivingAtNode { size, attempt, content }) = found? else { return Ok(()) };
-            let mut source = content.map_err(|_| upstream.away(false, Duration::ZERO)).boxed();
+
+            let mut source = content.map_err(|error| Error::from(registry::Error::Internal(error.to_string()))).boxed();
             match self.receive(size, attempt, &mut source).await {
                 Ok(()) => {
                     // It ends when the other node has stored the blob. Even if this fails, all bytes are here.
@@ -190,6 +205,7 @@ impl Download<'_> {
                 Err(error @ Error::Wrong(_)) => return Err(error),
                 Err(error) => debug!("the transfer of {} from node {node} ended early: {error}", self.digest),
             }
+            deadline = members_deadline();
         }
         self.fetch().await
     }
@@ -199,28 +215,25 @@ impl Download<'_> {
         if self.begun.is_none() && self.is_here().await? {
             return Ok(());
         }
-        let part = self.begun.as_ref().map(|begun| begun.writer.end()..begun.size).filter(|part| part.start > 0);
-        // `receive` checks the digest, over the bytes of all sources.
-        let blob = upstream.blob(image, &digest, part).await?.unverified();
+        let (blob, endpoint) = self.open_rest().await?;
         let size = match (&self.begun, blob.size) {
             (Some(begun), _) => begun.size,
             (None, Some(size)) => size,
-            (None, None) => upstream.head_blob(image, &digest).await?,
+            (None, None) => endpoint.head_blob(image, &digest).await?,
         };
-        let metrics = &self.proxy.0.parts.metrics;
-        let pieces = if upstream.counts_requests() && blob.storage_url().is_none() {
-            blob.into_pieces()
-        } else {
-            let memory = self.proxy.0.parts.registry.settings().spare_memory.clone();
-            blob.into_parallel_pieces(Limits { memory, rate: None })
-        };
-        let mut source: Source<'_> = pieces
-            .inspect_ok(|bytes| metrics.pulled(Kind::Blob, bytes.len() as u64))
-            .or_else(|error| async move { Err(upstream.broke_off(image, &digest, &error).await) })
-            .boxed();
         let attempt = Uuid::new_v4();
         let upload = self.upload(size, attempt).await?;
-        let received = self.receive(size, attempt, &mut source).await;
+        let mut received = self.receive_from(endpoint, blob, size, attempt).await;
+
+        // Clients have their status already, so only another endpoint can still save their pulls.
+        for _ in 1..upstream.endpoints().len() {
+            if !received.as_ref().is_err_and(Error::is_outage) {
+                break;
+            }
+            let Ok((blob, endpoint)) = self.open_rest().await else { break };
+            received = self.receive_from(endpoint, blob, size, attempt).await;
+        }
+
         // Without its writer, the file ends here: an incomplete upload fails.
         self.begun = None;
         received?;
@@ -233,6 +246,41 @@ impl Download<'_> {
             warn!(%error, "cannot cache blob {digest} of {}", image.repository());
             error.into()
         })
+    }
+
+    /// Asks the upstream for the bytes that have not arrived.
+    async fn open_rest(&self) -> Result<(Blob, &'a Endpoint), Error> {
+        let part = self.begun.as_ref().map(|begun| begun.writer.end()..begun.size).filter(|part| part.start > 0);
+        let proxy: &'a Proxy = self.proxy;
+        proxy.upstream(self.image).blob(self.image, &self.digest, part).await
+    }
+
+    /// Receives the rest of the blob from an endpoint. If that fails to deliver it, the next requests prefer the others.
+    async fn receive_from(&mut self, endpoint: &Endpoint, blob: Blob, size: u64, attempt: Uuid) -> Result<(), Error> {
+        let (proxy, image, digest) = (self.proxy, self.image, self.digest);
+        let is_only_source = self.end() == 0;
+
+        // `receive` checks the digest, over the bytes of all sources.
+        let blob = blob.unverified();
+        let pieces = if endpoint.counts_requests() && blob.storage_url().is_none() {
+            blob.into_pieces()
+        } else {
+            let memory = proxy.0.parts.registry.settings().spare_memory.clone();
+            blob.into_parallel_pieces(Limits { memory, rate: None })
+        };
+        let metrics = &proxy.0.parts.metrics;
+        let mut source: Source<'_> = pieces
+            .inspect_ok(|bytes| metrics.pulled(Kind::Blob, bytes.len() as u64))
+            .or_else(|error| async move { Err(endpoint.broke_off(image, &digest, &error).await) })
+            .boxed();
+
+        let error = match self.receive(size, attempt, &mut source).await {
+            Err(Error::Wrong(_)) if is_only_source => Error::Wrong(endpoint.name.clone()),
+            Err(error) if error.is_outage() => error,
+            other => return other,
+        };
+        endpoint.demote();
+        Err(error)
     }
 
     /// True if the registry has the blob, or if the same upstream has supplied it for another repository, and confirms that
@@ -300,14 +348,14 @@ impl Download<'_> {
             if draining.is_cancelled() && phase.receiver_count() <= 1 {
                 return Err(registry::Error::Internal("the node is stopping".to_owned()).into());
             }
-            let bytes = source.next().await.unwrap_or_else(|| Err(upstream.away(false, Duration::ZERO)))?;
+            let bytes =
+                source.next().await.unwrap_or_else(|| Err(Error::Unusable(upstream.name.clone(), TOO_SHORT)))?;
             begun.hasher.update(&bytes);
             begun.crc = crc32c::crc32c_append(begun.crc, &bytes);
             begun.writer.write(bytes).await?;
             if begun.writer.end() >= size {
                 let is_right = begun.writer.end() == size && begun.hasher.clone().finish() == digest;
                 if !is_right {
-                    warn!("received wrong bytes for blob {digest} of {}", upstream.name);
                     return Err(Error::Wrong(upstream.name.clone()));
                 }
                 begun.verified_crc.get_or_init(|| begun.crc);

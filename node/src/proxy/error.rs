@@ -1,3 +1,4 @@
+use super::RETRY;
 use crate::registry;
 use flotilla_blobstore as blobstore;
 use flotilla_metadata as metadata;
@@ -34,6 +35,9 @@ pub(crate) enum Error {
     /// The upstream cannot be used until an operator acts. The text is the rest of a sentence.
     #[error("{0} {1}")]
     Unusable(Arc<str>, &'static str),
+    /// The upstream has begun a response, and has not sent its first byte in time.
+    #[error("{0} sends headers, but no content")]
+    Stalled(Arc<str>),
     /// The content that the upstream sent does not have the requested digest.
     #[error("{0} sent content with a wrong digest")]
     Wrong(Arc<str>),
@@ -53,7 +57,13 @@ pub(crate) enum Error {
 impl Error {
     /// True if the upstream has said nothing about the content.
     pub(super) fn is_outage(&self) -> bool {
-        matches!(self, Self::Away { .. } | Self::Unusable(..))
+        matches!(self, Self::Away { .. } | Self::Unusable(..) | Self::Stalled(_))
+    }
+
+    /// Error for a request that was not sent, because this node has too many others.
+    pub(super) fn busy(upstream: &Arc<str>) -> Self {
+        let cause = "was not asked, because this node is busy with other requests to upstreams";
+        Self::Away { upstream: upstream.clone(), limited: false, cause, retry_after: RETRY }
     }
 }
 

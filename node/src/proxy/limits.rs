@@ -24,7 +24,9 @@ impl Worker for Limits {
     async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
         let mut done = 0;
         for upstream in &self.0.0.upstreams {
-            done += upstream.review_pauses().await?;
+            for endpoint in upstream.endpoints() {
+                done += endpoint.review_pauses().await?;
+            }
         }
         Ok(Report { done, more: false })
     }

@@ -1,6 +1,6 @@
 //! Tags and referrers of upstreams. If an upstream cannot be asked, they come from the cache, or from its last answer.
 
-use super::{Error, Image, Proxy, RETRY, UPSTREAM_WAIT, last::question};
+use super::{Error, Image, Proxy, UPSTREAM_WAIT, last::question};
 use crate::{
     auth::{Grant, Pull},
     registry::{Page, Referrer, Referrers},
@@ -128,7 +128,7 @@ impl Proxy {
     ) -> (Result<Arc<List<T>>, Error>, Duration) {
         let room = &self.0.list_room;
         let Ok(_turn) = timeout(UPSTREAM_WAIT, room.fetches.acquire()).await else {
-            return (Err(self.upstream(image).away(false, RETRY)), Duration::ZERO);
+            return (Err(Error::busy(&self.upstream(image).name)), Duration::ZERO);
         };
         let result = fetch.await.map(|items| Arc::new(room.hold(items, bytes)));
         let life =

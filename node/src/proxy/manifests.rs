@@ -5,9 +5,10 @@
 
 use super::{
     Error, Image, Kind, Proxy,
+    endpoint::Head,
     last::question,
+    nodes::members_deadline,
     resolved::{is_due, is_whole},
-    upstream::Head,
 };
 use crate::{
     auth::{Grant, Pull},
@@ -16,7 +17,7 @@ use crate::{
 use bytes::Bytes;
 use flotilla_proto::oci::{Digest, Reference, Tag};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use tracing::{info, warn};
 
 /// Largest manifest in bytes that is kept in memory if the registry cannot store it.
@@ -225,8 +226,10 @@ impl Proxy {
 
     /// Fetches a manifest from a node that is earlier in the order, or else from the upstream, and stores it.
     async fn fetch_manifest(&self, image: &Image, digest: Digest) -> Result<Fetched, Error> {
+        let deadline = members_deadline();
         for node in self.earlier(&digest).await {
-            match self.manifest_of(node, image, &digest).await {
+            let Ok(answer) = timeout_at(deadline, self.manifest_of(node, image, &digest)).await else { break };
+            match answer {
                 Some(Err(Error::Absent { .. })) if self.0.resolved.tag_of(image, &digest).is_some() => break,
                 Some(result) => return result.map(|(media_type, body)| Fetched { media_type, body, is_stored: true }),
                 None => {}

@@ -1,9 +1,9 @@
 //! The pull-through cache: images of other registries.
 //!
 //! `names` finds out whose image a name means. `manifests` and `blobs` serve content from the registry, or fetch it.
-//! All nodes have the same order for each digest (`nodes`): the first live one asks the upstream (`upstream`), the
-//! others read from it. Fetched content is stored by the usual operations of the registry, and stays as long as it is
-//! used (`uses`, `eviction`).
+//! All nodes have the same order for each digest (`nodes`): the first live one asks the upstream, and the others read
+//! from it. `upstream` chooses between an upstream and its alternatives, and `endpoint` sends the requests. Fetched content is
+//! stored by the usual operations of the registry, and stays as long as it is used (`uses`, `eviction`).
 //!
 //! A node asks the upstream where a tag points at most once in each `proxy.recheck`. Nodes read from each other over
 //! the cluster port, on connections and a runtime that Raft does not use. All clients get the bytes while they arrive,
@@ -13,6 +13,7 @@
 mod blobs;
 mod conflicts;
 mod downloads;
+mod endpoint;
 mod error;
 mod eviction;
 mod guard;
@@ -33,6 +34,7 @@ mod upstream;
 
 pub(crate) use blobs::{Arriving, Blob};
 pub(crate) use conflicts::check_reload;
+pub(crate) use endpoint::{client_for, read_ca_file};
 pub(crate) use error::Error;
 pub(crate) use eviction::Eviction;
 pub(crate) use limits::Limits;
@@ -45,11 +47,11 @@ pub(crate) use pressure::PressureEviction;
 pub(crate) use resolved::Tagging;
 pub(crate) use start::open;
 pub(crate) use start::{check, run, upstreams};
-pub(crate) use upstream::client_for;
 
 use crate::registry::{Referrer, Registry};
 use anyhow::Context as _;
 use downloads::Downloads;
+use endpoint::{Endpoint, Head};
 use flotilla_base::{config, lifecycle::Lifecycle};
 use flotilla_blobstore::fs::spool::Spools;
 use flotilla_metadata::MetadataStore;
@@ -63,7 +65,7 @@ use resolved::Resolved;
 use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
-use upstream::{Head, Upstream};
+use upstream::Upstream;
 
 /// Longest wait for an upstream that is away. After an error, docker immediately pulls from the upstream itself.
 const UPSTREAM_WAIT: Duration = Duration::from_secs(20);
@@ -128,7 +130,7 @@ impl Proxy {
     /// Opens the cache. Does not send a request yet.
     pub(crate) fn open(config: config::Proxy, parts: Parts) -> anyhow::Result<Self> {
         let open = |upstream: &config::Upstream| {
-            Upstream::open(upstream, parts.metadata.clone(), parts.metrics.clone())
+            Upstream::open(upstream, &parts.metadata, &parts.metrics)
                 .with_context(|| format!("upstream {}", upstream.name))
         };
         let upstreams = config.upstreams.iter().map(open).collect::<anyhow::Result<_>>()?;
@@ -191,7 +193,7 @@ impl Proxy {
             .upstreams
             .iter()
             .enumerate()
-            .map(|(at, upstream)| (self.0.names.prefix(at), upstream.client.clone()))
+            .map(|(at, upstream)| (self.0.names.prefix(at), upstream.primary().client.clone()))
             .collect()
     }
 
@@ -212,12 +214,12 @@ impl Proxy {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        retry_while_away(self.upstream(image), attempt).await
+        retry_while_away(self.upstream(image).primary(), attempt).await
     }
 }
 
 /// Repeats `attempt` until the upstream responds, for at most [`UPSTREAM_WAIT`].
-async fn retry_while_away<T, F>(upstream: &Upstream, attempt: impl Fn() -> F) -> Result<T, Error>
+async fn retry_while_away<T, F>(upstream: &Endpoint, attempt: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {

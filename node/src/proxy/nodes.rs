@@ -1,5 +1,7 @@
 //! Requests between the nodes. For each digest, the nodes have an order, which depends only on their IDs. A node asks the live ones
 //! before it, and only then the upstream. So no node waits for one that waits for it, and usually a single one asks the upstream.
+//!
+//! A node waits for another one only while that is live. One that hangs keeps its connections open, so they never show it.
 
 use super::{Blob, Error, Found, Image, Proxy};
 use async_trait::async_trait;
@@ -10,14 +12,17 @@ use flotilla_raft::{Content, Handler, RaftStore};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use std::{future::ready, io, sync::Arc, time::Duration};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 use uuid::Uuid;
 
-/// Longest wait for the head of a response, and for the rest of a manifest.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
-/// Longest wait for the next bytes.
+/// Longest wait for the responses of all earlier nodes. It is longer than their wait for the upstream, and ends while the client
+/// still waits, so that this node can ask the upstream itself.
+const MEMBERS_WAIT: Duration = Duration::from_secs(17);
+/// Longest wait for the next bytes of a live node.
 const STALL_MAX: Duration = Duration::from_secs(60);
+/// Time between two checks that a node is still live, while nothing arrives from it.
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(250);
 /// Header with the size of the whole blob.
 const SIZE: HeaderName = HeaderName::from_static("flotilla-size");
 /// Header with the attempt of the download that supplies the blob.
@@ -70,6 +75,29 @@ const MANIFESTS: &str = "manifests";
 const NONE: &str = "none";
 const NONE_MAX: Duration = Duration::from_secs(1);
 
+/// The time at which a node that begins to ask the earlier ones turns to the upstream.
+pub(super) fn members_deadline() -> Instant {
+    Instant::now() + MEMBERS_WAIT
+}
+
+/// Waits for something that `node` sends. Fails as soon as that node no longer counts as live.
+async fn while_live<T>(nodes: &dyn Nodes, node: u64, arrival: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let silence = async {
+        loop {
+            sleep(LIVENESS_INTERVAL).await;
+            let (_, live) = nodes.find_live().await.unwrap_or_default();
+            if !live.contains(&node) {
+                return io::Error::new(io::ErrorKind::TimedOut, "the node has stopped responding");
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        arrived = arrival => arrived,
+        error = silence => Err(error),
+    }
+}
+
 impl Proxy {
     /// The live nodes that are before this one in the order for `digest`.
     pub(super) async fn earlier(&self, digest: &Digest) -> Vec<u64> {
@@ -102,7 +130,7 @@ impl Proxy {
             body.extend_from_slice(&bytes);
             ready(Ok(body))
         });
-        Some(Ok((media_type, timeout(ANSWER_MAX, body).await.ok()?.ok()?.into())))
+        Some(Ok((media_type, while_live(&*self.0.parts.nodes, node, body).await.ok()?.into())))
     }
 
     /// Requests the bytes of a blob from `from` on from another node. `Ok(None)` if the blob is stored already, and `None` if the
@@ -126,11 +154,10 @@ impl Proxy {
         let attempt = response.headers().get(ATTEMPT).and_then(|value| Uuid::try_parse_ascii(value.as_bytes()).ok());
         let attempt = attempt.unwrap_or_else(Uuid::new_v4);
 
-        let content = stream::unfold(response.into_body(), |mut content| async move {
-            match timeout(STALL_MAX, content.next()).await {
-                Ok(next) => next.map(|bytes| (bytes, content)),
-                Err(_) => Some((Err(io::ErrorKind::TimedOut.into()), content)),
-            }
+        let nodes = self.0.parts.nodes.clone();
+        let content = stream::try_unfold((response.into_body(), nodes), move |(mut content, nodes)| async move {
+            let next = timeout(STALL_MAX, while_live(&*nodes, node, content.try_next())).await??;
+            io::Result::Ok(next.map(|bytes| (bytes, (content, nodes))))
         });
         Some(Ok(Some(ArrivingAtNode { size, attempt, content: content.boxed() })))
     }
@@ -150,13 +177,13 @@ impl Proxy {
         from: u64,
     ) -> Option<Result<Response<Content>, Error>> {
         let path = format!("/{kind}/{digest}/{from}/{}", image.repository());
-        let response = match timeout(ANSWER_MAX, self.0.parts.nodes.get(node, &path)).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(error)) => {
+        let nodes = &*self.0.parts.nodes;
+        let response = match while_live(nodes, node, nodes.get(node, &path)).await {
+            Ok(response) => response,
+            Err(error) => {
                 debug!(%error, "node {node} does not respond to a request for {path}");
                 return None;
             }
-            Err(_) => return None,
         };
         let upstream = self.upstream(image);
         let error = match response.status() {
@@ -164,6 +191,7 @@ impl Proxy {
             StatusCode::NOT_FOUND => upstream.absent(),
             StatusCode::FORBIDDEN => Error::Denied(upstream.name.clone()),
             StatusCode::BAD_GATEWAY => Error::Wrong(upstream.name.clone()),
+            StatusCode::GATEWAY_TIMEOUT => Error::Stalled(upstream.name.clone()),
             StatusCode::TOO_MANY_REQUESTS => upstream.away(true, retry_after(response.headers())),
             _ => return None,
         };
@@ -238,6 +266,8 @@ fn refusal(error: &Error) -> Response<Content> {
         // The other node then asks the upstream itself, and so gets the reason.
         Error::Untrusted { .. } => (StatusCode::SERVICE_UNAVAILABLE, None),
         Error::Wrong(_) => (StatusCode::BAD_GATEWAY, None),
+        // Otherwise each node would wait for the upstream in its turn.
+        Error::Stalled(_) => (StatusCode::GATEWAY_TIMEOUT, None),
         Error::Away { limited: true, retry_after, .. } => (StatusCode::TOO_MANY_REQUESTS, Some(retry_after.as_secs())),
         Error::Away { limited: false, .. } | Error::Unusable(..) | Error::Registry(_) => {
             (StatusCode::SERVICE_UNAVAILABLE, None)

@@ -15,18 +15,16 @@ impl Proxy {
     /// State of the upstreams, which each get a request, and of the cache.
     pub(crate) async fn status(&self) -> anyhow::Result<CacheStatus> {
         let inner = &self.0;
-        let reports = join_all(inner.upstreams.iter().map(|upstream| upstream.report())).await;
+        let reports = join_all(inner.upstreams.iter().map(|upstream| upstream.status())).await;
         let view = inner.parts.metadata.view()?;
         let mut upstreams = Vec::new();
-        for (at, (upstream, (remaining, problem, paused))) in inner.upstreams.iter().zip(reports).enumerate() {
+        for (at, status) in reports.into_iter().enumerate() {
             let (mut repositories, mut bytes) = (0, 0);
             inner.names.each_cached(&view, at, |repository| {
                 repositories += 1;
                 bytes += repository.bytes;
             })?;
-            let paused_ms = paused.map(|paused| u64::try_from(paused.as_millis()).unwrap_or(u64::MAX));
-            let (name, url) = (upstream.name.to_string(), upstream.url.clone());
-            upstreams.push(UpstreamStatus { name, url, problem, remaining, paused_ms, repositories, bytes });
+            upstreams.push(UpstreamStatus { repositories, bytes, ..status });
         }
         let (hits, misses) = inner.parts.metrics.hits();
         Ok(CacheStatus { upstreams, size: inner.config.size, hits, misses })

@@ -136,6 +136,6 @@ impl Shortcut {
 async fn open(arriving: &Arriving, rest: &Range<u64>) -> Option<Blob> {
     let range = rest.start..rest.end.min(rest.start + REQUEST_BYTES_MAX);
     let upstream = arriving.proxy.upstream(&arriving.image);
-    let blob = upstream.blob(&arriving.image, &arriving.digest, Some(range)).await.ok()?;
+    let (blob, _) = upstream.blob(&arriving.image, &arriving.digest, Some(range)).await.ok()?;
     (!blob.is_skipping() && blob.size.is_none_or(|size| size == arriving.size())).then_some(blob)
 }

@@ -11,7 +11,7 @@ use crate::{
     webhooks::{self, Pulls, Webhooks, settings::EventSettings},
 };
 use flotilla_base::{
-    config::{Config, Login, Upstream},
+    config::{Config, Upstream},
     files::{Contents, Fingerprint},
     lifecycle::Lifecycle,
     workers::{
@@ -117,21 +117,21 @@ impl Opener {
     }
 }
 
-/// The password files of all parts.
+/// The password files and CA files of all parts.
 pub(super) fn password_files(config: &Config) -> Vec<PathBuf> {
     [upstream_files(config), rule_files(config)].concat()
 }
 
 fn upstream_files(config: &Config) -> Vec<PathBuf> {
-    config.proxy.iter().flat_map(|proxy| &proxy.upstreams).filter_map(password_file).collect()
+    config.proxy.iter().flat_map(|proxy| &proxy.upstreams).flat_map(Upstream::endpoints).flat_map(files_of).collect()
 }
 
 fn rule_files(config: &Config) -> Vec<PathBuf> {
-    config.replication.iter().filter_map(|rule| password_file(&rule.remote)).collect()
+    config.replication.iter().flat_map(|rule| files_of(&rule.remote)).collect()
 }
 
-fn password_file(remote: &Upstream) -> Option<PathBuf> {
-    if let Login::File(_, path) = &remote.login { Some(path.clone()) } else { None }
+fn files_of(remote: &Upstream) -> Vec<PathBuf> {
+    remote.password_file().into_iter().chain(remote.ca_file()).cloned().collect()
 }
 
 impl Remotes {

@@ -45,7 +45,7 @@ pub use events::{Actor, Change, Event, Events, Gap};
 pub use fleet::Fleet;
 pub use garbage_collection::{Collect, Collected, Collection, Delays, Queue};
 pub use problems::{Problem, Remedy, Severity, Worker, Workers};
-pub use proxy::{CacheStatus, Purged, UpstreamStatus};
+pub use proxy::{AlternativeStatus, CacheStatus, Purged, UpstreamStatus};
 pub use refused::Refused;
 pub use status::{Member, Membership, StateHash, Status};
 pub use upgrade::Upgrade;

@@ -32,6 +32,19 @@ pub struct UpstreamStatus {
     pub repositories: u64,
     /// Their size in bytes.
     pub bytes: u64,
+    /// The registries that are asked while this one fails, in their order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alternatives: Vec<AlternativeStatus>,
+}
+
+/// The state of an alternative of an upstream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AlternativeStatus {
+    /// Its URL.
+    pub url: String,
+    /// Error of a request that this node has just sent; `None` if the alternative responds.
+    pub problem: Option<String>,
 }
 
 /// Response to `PurgeProxy`.

@@ -53,11 +53,22 @@ async fn the_api_reaches_no_file_no_stored_password_and_no_name_that_is_taken() 
     };
     assert_eq!(set("a.test", json!({"username": "bot"}), Some("secret")).await.0, 200);
     assert_eq!(set("a.test", json!({"username": "bot"}), None).await.0, 200);
+    // An alternative does not get the password, so it need not be given again.
+    let authority = flotilla_tests::authority::Authority::new().unwrap();
+    let ca = fs::read_to_string(authority.file("ca.crt")).unwrap();
+    let alternative = |key: &str, value: &str| json!([{"remoteurl": "http://127.0.0.1:2", key: value}]);
+    assert_eq!(set("a.test", json!({"username": "bot", "alternatives": alternative("ca", &ca)}), None).await.0, 200);
 
     for (name, more, status, expected) in [
         ("a.test", json!({"username": "bot", "remoteurl": "http://127.0.0.1:2"}), 400, "needs a password"),
         ("a.test", json!({"username": "bot", "trustedhosts": ["b.test"]}), 400, "needs a password"),
         ("b.test", json!({"username": "bot", "passwordfile": "users"}), 400, "only the configuration file"),
+        ("a.test", json!({"username": "bot", "ca": ca}), 400, "needs a password"),
+        ("b.test", json!({"ca": "ca.crt"}), 400, "only the configuration file"),
+        ("b.test", json!({"ca": "-----BEGIN CERTIFICATE-----"}), 400, "no valid certificate"),
+        ("b.test", json!({"alternatives": alternative("ca", "ca.crt")}), 400, "only the configuration file"),
+        ("b.test", json!({"alternatives": alternative("username", "bot")}), 400, "only the configuration file"),
+        ("b.test", json!({"alternatives": alternative("password", "secret")}), 400, "only the configuration file"),
         ("b.test", json!({"exec": {"command": "true"}}), 400, "only the configuration file"),
         ("file.test", json!({}), 409, "the configuration file has an upstream with this name"),
         ("pay", json!({}), 409, "pay/api"),

@@ -53,6 +53,10 @@ fn status(status: &CacheStatus) -> anyhow::Result<()> {
         if let Some(remaining) = upstream.remaining {
             output::line(&format!("  requests left: {remaining}"))?;
         }
+        for alternative in &upstream.alternatives {
+            let state = alternative.problem.as_deref().unwrap_or("reachable");
+            output::line(&format!("  alternative {}: {state}", alternative.url))?;
+        }
         output::line(&format!("  cached: {}, {}", count(upstream.repositories, "repository"), size(upstream.bytes)))?;
     }
     let bytes: u64 = status.upstreams.iter().map(|upstream| upstream.bytes).sum();

@@ -1,7 +1,7 @@
 //! Output of `config check`: each effective value with its source. The output is YAML that loads as the same configuration,
 //! except for masked secrets.
 
-use super::{Loaded, Login};
+use super::{Loaded, Upstream};
 use std::{
     fmt::{self, Write},
     path::PathBuf,
@@ -83,12 +83,13 @@ impl Inspected {
             files.extend(token.root_certificates.iter().map(|path| ("auth.token.rootcertbundle", path)));
             files.extend(token.jwks.iter().map(|path| ("auth.token.jwks", path)));
         }
-        let upstreams = config.proxy.iter().flat_map(|proxy| &proxy.upstreams).map(|it| ("proxy.passwordfile", it));
-        for (key, remote) in upstreams.chain(config.replication.iter().map(|rule| ("replication.rules", &rule.remote)))
-        {
-            if let Login::File(_, path) = &remote.login {
-                files.push((key, path));
-            }
+        for endpoint in config.proxy.iter().flat_map(|proxy| &proxy.upstreams).flat_map(Upstream::endpoints) {
+            files.extend(endpoint.password_file().map(|path| ("proxy.passwordfile", path)));
+            files.extend(endpoint.ca_file().map(|path| ("proxy.upstreams", path)));
+        }
+        for rule in &config.replication {
+            let paths = rule.remote.password_file().into_iter().chain(rule.remote.ca_file());
+            files.extend(paths.map(|path| ("replication.rules", path)));
         }
         files
     }

@@ -52,7 +52,7 @@ pub use sections::{
     notifications::{Endpoint, Events, Notifications},
     oidc::Oidc,
     pages::Pages,
-    proxy::{DOCKER_HUB, Login, Proxy, Upstream},
+    proxy::{Ca, DOCKER_HUB, Login, Proxy, Upstream},
     replication::ReplicationRule,
     sso::Secret,
     stateless::Stateless,

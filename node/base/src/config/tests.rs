@@ -410,7 +410,9 @@ fn plain_names_belong_to_the_upstream_at_the_remote_url() {
     let hub =
         proxy("{remoteurl: 'https://registry-1.docker.io', username: ann}", &[("REGISTRY_PROXY_PASSWORD", "1e3")]);
     let (url, login) = ("https://registry-1.docker.io".to_owned(), Login::Password("ann".into(), "1e3".into()));
-    assert_eq!(hub.upstreams, [Upstream { name: "docker.io".into(), url, login, trusted_hosts: Vec::new() }]);
+    let name = "docker.io".into();
+    let expected = Upstream { name, url, login, trusted_hosts: Vec::new(), ca: None, alternatives: Vec::new() };
+    assert_eq!(hub.upstreams, [expected]);
     assert_eq!((hub.default, hub.ttl), (Some(0), Some(Duration::from_secs(168 * 3600))));
     assert_eq!(proxy("{remoteurl: 'http://localhost:5001/'}", &[]).upstreams[0].name, "localhost:5001");
 

@@ -3,9 +3,9 @@
 use crate::{
     auth::{Htpasswd, Sso, Workloads, token::External},
     http::connection::tls,
-    stateless,
+    proxy, stateless,
 };
-use flotilla_base::config::{self, Config, ConfigErrors, Login, address};
+use flotilla_base::config::{self, Config, ConfigErrors, Upstream, address};
 use flotilla_blobstore as blobstore;
 use flotilla_client::text::{self, visible};
 use flotilla_raft as raft;
@@ -79,7 +79,7 @@ fn readable(path: &Path) -> io::Result<()> {
 }
 
 /// Opens the certificates, keys and passwords of each section as a node does. Returns their flaws.
-fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 10] {
+fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 12] {
     let cluster =
         config.cluster.as_ref().and_then(|cluster| Some(raft::check_tls(cluster.tls.as_ref()?, &cluster.advertise)));
     let users = config.htpasswd.as_ref().map(|htpasswd| {
@@ -88,15 +88,21 @@ fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 10
     });
     let tokens = config.token.as_ref().map(|token| External::open(token).map(|_| Vec::new()));
     let second_store = config.second_store.iter().try_for_each(|second| blobstore::check_driver(&second.driver));
-    let mut upstreams = config.proxy.iter().flat_map(|proxy| &proxy.upstreams);
-    let passwords = upstreams.try_for_each(|upstream| match &upstream.login {
-        Login::File(_, path) if path.is_file() => text::read(path, text::FILE_BYTES_MAX).map(drop),
+    let endpoints = || config.proxy.iter().flat_map(|proxy| &proxy.upstreams).flat_map(Upstream::endpoints);
+    let mut password_files = endpoints().filter_map(Upstream::password_file).filter(|path| path.is_file());
+    let passwords = password_files.try_for_each(|path| text::read(path, text::FILE_BYTES_MAX).map(drop));
+    let check_ca = |remote: &Upstream| match remote.ca_file() {
+        Some(path) if path.is_file() => proxy::read_ca_file(path).map(drop),
         _ => Ok(()),
-    });
+    };
+    let upstream_cas = endpoints().try_for_each(check_ca);
+    let rule_cas = config.replication.iter().try_for_each(|rule| check_ca(&rule.remote));
     [
         ("storage", blobstore::check(&config.storage).map(|()| Vec::new()).map_err(Into::into)),
         ("backup.store", second_store.map(|()| Vec::new()).map_err(Into::into)),
         ("proxy.passwordfile", passwords.map(|()| Vec::new()).map_err(Into::into)),
+        ("proxy.upstreams", upstream_cas.map(|()| Vec::new())),
+        ("replication.rules", rule_cas.map(|()| Vec::new())),
         ("http.tls", config.http.tls.as_ref().map_or_else(|| Ok(Vec::new()), tls::check)),
         ("cluster.tls", cluster.transpose().map(Option::unwrap_or_default)),
         ("stateless.ca", config.stateless.as_ref().map(stateless::client_of).transpose().map(|_| Vec::new())),

@@ -63,6 +63,9 @@ impl AdminPage<'_> {
                                 @if let Some(ms) = upstream.paused_ms { "; paused for " (duration(ms)) }
                             }
                             @if let Some(problem) = &upstream.problem { small { (visible(problem)) } }
+                            @for alternative in &upstream.alternatives {
+                                small { "Alternative " (alternative.url) ": " (visible(alternative.problem.as_deref().unwrap_or("reachable"))) }
+                            }
                         }
                         @if upstream.problem.is_some() { span.tag.bad { "failing" } }
                     } }

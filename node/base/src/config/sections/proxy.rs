@@ -8,9 +8,10 @@ use crate::config::{
     load::Loader,
     value::duration,
 };
+use flotilla_client::http::tls_config;
 use flotilla_proto::oci::RepositoryName;
 use serde_json::{Map, Value};
-use std::{fmt, path::PathBuf, time::Duration};
+use std::{fmt, iter, path::PathBuf, time::Duration};
 
 /// Section `proxy`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,14 +47,67 @@ pub struct Upstream {
     pub login: Login,
     /// `trustedhosts`, in lower case
     pub trusted_hosts: Vec<String>,
+    /// `ca`
+    pub ca: Option<Ca>,
+    /// `alternatives`. They have the same name, and inherit nothing else.
+    pub alternatives: Vec<Upstream>,
+}
+
+/// CA certificates that are trusted for one registry, in addition to those of the system.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ca {
+    /// The path of a PEM file.
+    File(PathBuf),
+    /// The PEM text itself.
+    Pem(String),
+}
+
+impl Ca {
+    fn read(value: &Value) -> Result<Self, &'static str> {
+        let text = value.as_str().filter(|text| !text.is_empty()).ok_or("`ca` must be a file name or PEM text")?;
+        if !text.contains("-----BEGIN") {
+            return Ok(Self::File(text.into()));
+        }
+        if text.contains("PRIVATE KEY") {
+            return Err("`ca` must not contain a private key");
+        }
+        tls_config(Some(text.as_bytes())).map_err(|_| "`ca` contains no valid certificate")?;
+        Ok(Self::Pem(text.to_owned()))
+    }
 }
 
 impl Upstream {
     /// Reads an entry of `proxy.upstreams`. Fails with the problem.
     pub fn read(item: &Value) -> Result<Self, String> {
-        let map = fields(item, &["name", "remoteurl"])?;
+        let map = fields(item, &["name", "remoteurl", "alternatives"])?;
         let name = text(map, "name").map(|name| name.to_ascii_lowercase()).filter(|name| is_name(name));
-        remote(map, name.ok_or("`name` must be a host, like `ghcr.io`")?, "remoteurl")
+        let mut upstream = remote(map, name.ok_or("`name` must be a host, like `ghcr.io`")?, "remoteurl")?;
+
+        let alternatives = match map.get("alternatives") {
+            None | Some(Value::Null) => &[][..],
+            Some(Value::Array(items)) if items.len() <= ALTERNATIVES_MAX => items.as_slice(),
+            Some(_) => return Err(format!("`alternatives` must be a list of at most {ALTERNATIVES_MAX} registries")),
+        };
+        for (number, item) in alternatives.iter().enumerate() {
+            let read = fields(item, &["remoteurl"]).and_then(|map| remote(map, upstream.name.clone(), "remoteurl"));
+            upstream.alternatives.push(read.map_err(|why| format!("alternative {number} (from 0): {why}"))?);
+        }
+        Ok(upstream)
+    }
+
+    /// This registry, and then its alternatives.
+    pub fn endpoints(&self) -> impl Iterator<Item = &Self> {
+        iter::once(self).chain(&self.alternatives)
+    }
+
+    /// `passwordfile`
+    pub fn password_file(&self) -> Option<&PathBuf> {
+        if let Login::File(_, path) = &self.login { Some(path) } else { None }
+    }
+
+    /// `ca`, if it names a file.
+    pub fn ca_file(&self) -> Option<&PathBuf> {
+        if let Some(Ca::File(path)) = &self.ca { Some(path) } else { None }
     }
 
     /// The repositories of an upstream begin with its name, without the colon.
@@ -100,6 +154,8 @@ const TRUSTED: &str = "proxy.trustedhosts";
 pub const DOCKER_HUB: [&str; 3] = ["registry-1.docker.io", "index.docker.io", "registry.hub.docker.com"];
 /// Maximum number of upstreams.
 const UPSTREAMS_MAX: usize = 100;
+/// Maximum number of alternatives of an upstream. A client must still be waiting when the last one is asked.
+const ALTERNATIVES_MAX: usize = 4;
 
 pub(in crate::config) const KEYS: &[Key] = keys! {
     /// URL of the upstream registry for the [pull-through cache](pull-through.md), such as
@@ -126,7 +182,8 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     key("proxy.ttl", "168h");
     /// Additional upstream registries, as a list of `{name, remoteurl}`. `name` is the host name that appears in image
     /// references: with `ghcr.io`, clients pull the repository `ghcr.io/org/app` from this registry. Each entry also
-    /// accepts `username`, `password`, `passwordfile`, `exec` and `trustedhosts`.
+    /// accepts `username`, `password`, `passwordfile`, `exec`, `trustedhosts`, [`ca`](pull-through.md#private-cas) and
+    /// [`alternatives`](pull-through.md#fall-back-to-other-registries).
     key(UPSTREAMS);
     /// Patterns, such as `team/**`, for the repositories that are hosted in this registry rather than cached. If
     /// `proxy.remoteurl` is set, every other repository is fetched from it, unless its name starts with the `name` of
@@ -202,7 +259,7 @@ impl Loader {
                 self.mistake(URL, "expected the URL of a registry", fix);
                 return None;
             };
-            upstreams.push(Upstream { name, url, login, trusted_hosts });
+            upstreams.push(Upstream { name, url, login, trusted_hosts, ca: None, alternatives: Vec::new() });
             Some(upstreams.len() - 1)
         });
         for (at, upstream) in upstreams.iter().enumerate() {
@@ -247,11 +304,11 @@ impl Config {
     }
 }
 
-/// The fields of an element that describes another registry: those of its login, and `own`.
+/// The fields of an element that describes another registry: those of its connection and login, and `own`.
 pub(super) fn fields<'a>(item: &'a Value, own: &[&str]) -> Result<&'a Map<String, Value>, String> {
-    const LOGIN: [&str; 5] = ["username", "password", "passwordfile", "exec", "trustedhosts"];
+    const COMMON: [&str; 6] = ["username", "password", "passwordfile", "exec", "trustedhosts", "ca"];
     let map = item.as_object().ok_or("expected a map")?;
-    let unknown = map.keys().find(|key| !LOGIN.contains(&key.as_str()) && !own.contains(&key.as_str()));
+    let unknown = map.keys().find(|key| !COMMON.contains(&key.as_str()) && !own.contains(&key.as_str()));
     let mut exec = map.get("exec").and_then(Value::as_object).into_iter().flat_map(Map::keys);
     match unknown.or_else(|| exec.find(|key| !["command", "lifetime"].contains(&key.as_str()))) {
         Some(key) => Err(format!("unknown key `{key}`")),
@@ -278,7 +335,8 @@ pub(super) fn remote(map: &Map<String, Value>, name: String, key: &str) -> Resul
     let login = login(user, password, file, text(exec, "command"), lifetime.transpose()?)?;
     let listed = Vec::<String>::parse(map.get("trustedhosts").unwrap_or(&Value::Null));
     let trusted_hosts = hosts(listed.map_err(|_| "`trustedhosts` must be a list")?)?;
-    Ok(Upstream { name, url, login, trusted_hosts })
+    let ca = map.get("ca").filter(|ca| !ca.is_null()).map(Ca::read).transpose()?;
+    Ok(Upstream { name, url, login, trusted_hosts, ca, alternatives: Vec::new() })
 }
 
 /// Checks a list of hosts, which may have ports.

@@ -1,7 +1,7 @@
 //! Pauses of all nodes (`PauseUpstream`). The state has one for each kind of scope, and the leader ends them.
 
 use super::{
-    Error, Image, Upstream,
+    Endpoint, Error, Image,
     limits::{Kind, LONG, LONGEST, Refused, Scope},
 };
 use flotilla_client::error::Refusal;
@@ -19,7 +19,7 @@ const FORGOTTEN_MS: u64 = 60_000;
 type Slot = (bool, Kind);
 const SLOTS: [Slot; 4] = [(false, Kind::Other), (false, Kind::Pull), (true, Kind::Other), (true, Kind::Pull)];
 
-impl Upstream {
+impl Endpoint {
     /// Name of a pause in the state.
     fn key(&self, slot: Slot) -> String {
         let suffix = match slot {

@@ -11,10 +11,11 @@ use tokio::time::sleep;
 type Answer = Result<(), client::Error>;
 
 /// An upstream, and an image of it.
-fn upstream() -> (Upstream, Image) {
+fn upstream() -> (Endpoint, Image) {
     let text = "storage: {filesystem: }\nproxy: {remoteurl: 'http://registry.test'}";
     let config = config::from_yaml(text, []).unwrap().config.proxy.unwrap();
-    let upstream = Upstream::open(&config.upstreams[0], Arc::new(LocalStore::new()), Metrics::default()).unwrap();
+    let metadata = Arc::new(LocalStore::new());
+    let upstream = Endpoint::open("registry.test", &config.upstreams[0], metadata, Metrics::default()).unwrap();
     match Names::new(&config).find(&"team/app".parse().unwrap(), None) {
         Place::Upstream(image) => (upstream, image),
         other => panic!("{other:?}"),
@@ -33,6 +34,25 @@ async fn a_response_that_stops_in_the_middle_is_an_outage() {
     let stuck = upstream.request(&image, Kind::Other, "v1", pending::<Answer>()).await;
     assert!(matches!(stuck, Err(Error::Away { limited: false, .. })), "{stuck:?}");
     assert!(upstream.is_failing());
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_stall_clients_wait_briefly_until_content_arrives_again() {
+    let (upstream, image) = upstream();
+    let slow = || async {
+        sleep(STALLED_WAIT * 2).await;
+        Answer::Ok(())
+    };
+    upstream.state.lock().stalled = Some(Instant::now());
+    upstream.request(&image, Kind::Other, "v1", ready(Ok(()))).await.unwrap();
+
+    let start = Instant::now();
+    let result = retry_while_away(&upstream, || upstream.request_content(&image, Kind::Other, "v1", slow())).await;
+    assert!(matches!(result, Err(Error::Stalled(_))), "{result:?}");
+    assert_eq!(start.elapsed().as_secs(), STALLED_WAIT.as_secs());
+
+    upstream.request_content(&image, Kind::Other, "v1", ready(Ok(()))).await.unwrap();
+    upstream.request_content(&image, Kind::Other, "v1", slow()).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

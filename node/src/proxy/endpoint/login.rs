@@ -1,6 +1,6 @@
 //! Tells a rejected password from a missing permission. A rejected one is rarely sent again, because registries lock the account.
 
-use super::{ANSWER_MAX, Error, Upstream, is_blocked};
+use super::{ANSWER_MAX, Endpoint, Error, is_blocked};
 use flotilla_base::config::Login;
 use flotilla_client as client;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(super) fn is_refused(error: &client::Error) -> bool {
     error.refusal().is_some_and(|refusal| matches!(refusal.status.as_u16(), 401 | 403))
 }
 
-impl Upstream {
+impl Endpoint {
     /// Fails during the pause after a rejection.
     pub(super) fn check_password(&self) -> Result<(), Error> {
         match self.state.lock().password.as_ref().and_then(|password| password.rejected) {

@@ -38,7 +38,8 @@ pub fn matches(pattern: &str, tag: &str) -> bool {
 
     let length = |bound: &Comparator| 1 + usize::from(bound.minor.is_some()) + usize::from(bound.patch.is_some());
     let [major, minor, patch] = [0, 1, 2].map(|position| numbers.get(position).copied().unwrap_or(0));
-    range.comparators.iter().all(|bound| length(bound) <= numbers.len()) && range.matches(&Version::new(major, minor, patch))
+    range.comparators.iter().all(|bound| length(bound) <= numbers.len())
+        && range.matches(&Version::new(major, minor, patch))
 }
 
 /// True if a pattern is written as a version range.
@@ -94,7 +95,11 @@ mod tests {
             (">=2", "2.0.0 24.04"),
         ] {
             assert!(is_valid(range), "{range}");
-            assert_eq!(Vec::from_iter(tags.split(' ').filter(|tag| matches(range, tag))).join(" "), expected, "{range}");
+            assert_eq!(
+                Vec::from_iter(tags.split(' ').filter(|tag| matches(range, tag))).join(" "),
+                expected,
+                "{range}"
+            );
         }
     }
 

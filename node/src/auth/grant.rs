@@ -2,8 +2,8 @@
 //! permission check does not compile.
 
 use super::{Caller, Policy, pattern::covers};
-use flotilla_proto::tag_pattern::is_among;
 use flotilla_proto::oci::RepositoryName;
+use flotilla_proto::tag_pattern::is_among;
 use flotilla_proto::wire::metadata::{Actor, ActorKind, PolicyRule, Replicated, RequestInfo};
 use std::{fmt, marker::PhantomData, sync::Arc};
 

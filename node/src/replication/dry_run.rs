@@ -27,7 +27,8 @@ const PARALLEL: usize = 8;
 
 /// Fails if one of the registries does.
 pub(crate) async fn dry_run(rule: ReplicationRule, registry: &Registry) -> anyhow::Result<ReplicationPlan> {
-    let link = Arc::new(Link::open(ReplicationRule { failover: false, ..rule }, Sites::new(registry.clone()), String::new())?);
+    let link =
+        Arc::new(Link::open(ReplicationRule { failover: false, ..rule }, Sites::new(registry.clone()), String::new())?);
     let course = link.course(Pairings::default(), 0)?;
     let rule = course.rule();
 

@@ -1,7 +1,12 @@
 //! `untagged`: a mirror also copies the images that have no tag. The distribution specification cannot list them, so this needs
 //! Harbor's own API.
 
-use super::{compare::Differences, decision::Action, link::{Link, Naming}, sync::Pair};
+use super::{
+    compare::Differences,
+    decision::Action,
+    link::{Link, Naming},
+    sync::Pair,
+};
 use flotilla_client::{
     harbor::{Api, Artifact},
     transfer::{Error, Remote},

@@ -2,7 +2,11 @@
 //! The usual causes are a regular expression, like `v.*` for `v*`, and a bare namespace, like `pay` for `pay/**`.
 
 use flotilla_metadata::{Error, View, query::Order};
-use flotilla_proto::{pattern::{as_glob, matches_with_classes, unmatched_warning}, tag_pattern, wire::metadata as wire};
+use flotilla_proto::{
+    pattern::{as_glob, matches_with_classes, unmatched_warning},
+    tag_pattern,
+    wire::metadata as wire,
+};
 use std::collections::BTreeSet;
 
 /// Number of patterns that are checked in one rule, or in all permissions together.

@@ -24,7 +24,8 @@ use super::purge::{EmptyTrash, Purge, PurgeImage, PurgeSecondStore};
 use super::remotes::{DeleteRemote, ListRemotes, Remote, SetRemote};
 use super::renames::{RenameNamespace, RenameRepository};
 use super::replication::{
-    self, ConfirmSite, GetReplication, ListDifferences, PlanReplication, PlanTakeover, Replication, SteerReplication, SteerSite,
+    self, ConfirmSite, GetReplication, ListDifferences, PlanReplication, PlanTakeover, Replication, SteerReplication,
+    SteerSite,
 };
 use super::repositories::{self, GetChart, GetDescription, PlanTag, SetDescription, TagImage};
 use super::retention::{

@@ -43,8 +43,9 @@ impl Plan {
             let request = PlanReplication { rule: self.rule.clone(), ..Default::default() };
             return Ok(vec![(self.rule.unwrap_or_default(), request)]);
         };
-        let rules: Vec<RemoteSettings> = serde_yaml_ng::from_str(&policy::read(&file)?)
-            .with_context(|| format!("{} must be a list of rules, like `- {{name: vendor, from: …}}`", file.display()))?;
+        let rules: Vec<RemoteSettings> = serde_yaml_ng::from_str(&policy::read(&file)?).with_context(|| {
+            format!("{} must be a list of rules, like `- {{name: vendor, from: …}}`", file.display())
+        })?;
         let mut secrets = self.secrets.as_deref().map(read_secrets).transpose()?.unwrap_or_default();
 
         let mut requests = Vec::new();

@@ -4,11 +4,7 @@ use super::{Item, Reader, Template, is_pattern, list};
 use crate::retention;
 use flotilla_base::config;
 use flotilla_proto::{
-    admin::namespaces::EACH_NAMESPACE,
-    metadata::UNDO_MS,
-    oci::RepositoryName,
-    pattern::sample_name,
-    tag_pattern, time,
+    admin::namespaces::EACH_NAMESPACE, metadata::UNDO_MS, oci::RepositoryName, pattern::sample_name, tag_pattern, time,
     wire::metadata as wire,
 };
 use serde_json::{Value, json};

@@ -55,7 +55,7 @@ pub fn is_valid(pattern: &str) -> bool {
     sample_name(pattern).is_some_and(|sample| sample.parse::<Tag>().is_ok())
 }
 
-/// The one to three numbers of a tag like `17`, `24.04` or `v1.2.3`. `None` for a pre-release, a variant, a date or any other tag.
+/// The one to three numbers of a tag like `17`, `24.04` or `v1.2.3`. `None` for a pre-release, a variant, a date like `20260127` or any other tag.
 pub fn release_numbers(tag: &str) -> Option<Vec<u64>> {
     let parts = tag.strip_prefix(['v', 'V']).unwrap_or(tag).split('.');
     let numbers: Vec<u64> = parts.map(|part| part.parse().ok()).collect::<Option<_>>()?;

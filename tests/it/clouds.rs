@@ -168,8 +168,8 @@ async fn the_drill_and_the_status_say_that_a_locked_bucket_prevents_a_restore() 
     cluster.nodes[0].stop().await.unwrap();
     cluster.restart(0).await.unwrap();
     wait_for("the problem", LIMIT, || async {
-        let status = cluster.nodes[0].status().await.ok()?;
-        status.problems.iter().any(|problem| problem.text.contains(WARNING)).then_some(())
+        let status = cluster.nodes[0].operate(&["status"], LIMIT).await.ok()?;
+        String::from_utf8_lossy(&status.stdout).contains(WARNING).then_some(())
     })
     .await;
     cluster.client().push_image("team/app", "v2", "second").await.unwrap();

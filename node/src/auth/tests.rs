@@ -255,10 +255,23 @@ async fn exclusions_and_classes_only_work_in_rules_for_tags() {
 
     for text in [
         "rules: [{repositories: 'a?', users: ann, rights: pull}]",
-        "rules: [{repositories: a, users: ann, rights: push, tags: 'v[0-9]'}]",
+        "rules: [{repositories: a, users: ann, rights: push, tags: 'v[0-9]+'}]",
         "rules: []\nimmutable: [{repositories: a, tags: 'v[0-9'}]",
         "rules: []\nimmutable: [{repositories: a, tags: 'v[0-9]+'}]",
     ] {
         open_registry(7).management().unwrap().apply(None, text, 0, None).await.unwrap_err();
+    }
+}
+
+#[tokio::test]
+async fn version_ranges_wait_for_level_8() {
+    for text in [
+        "rules: [{repositories: a, users: ann, rights: push, tags: '*', except: '^1'}]",
+        "rules: []\nimmutable: [{repositories: a, tags: '>=1.0.0'}]",
+        "rules: []\nretention: [{repositories: a, tags: '*', except: '~1.2', last: 3}]",
+    ] {
+        let error = open_registry(7).management().unwrap().apply(None, text, 0, None).await.unwrap_err();
+        assert!(error.to_string().contains("needs feature level 8"), "{error}");
+        open_registry(8).management().unwrap().apply(None, text, 0, None).await.unwrap();
     }
 }

@@ -224,7 +224,7 @@ impl Endpoint {
         self.state.lock().until.is_some_and(|until| Instant::now() < until + DOUBT)
     }
 
-    /// Lets the other endpoints of the upstream go first for a while.
+    /// For a while, the other endpoints of the upstream are asked sooner, and first for blobs.
     pub(super) fn demote(&self) {
         self.state.lock().demoted = Some(Instant::now());
     }

@@ -151,8 +151,14 @@ impl Proxy {
         let is_due = is_due(&self.0.parts.metadata.view()?, image.repository(), tag, &digest)?;
         match &found.body {
             Some(body) if is_due => self.tag(image, tag, &found.manifest, body).await,
-            // The client could not get the new manifest.
-            None if cached.is_some() && upstream.is_exhausted() => return Err(upstream.away(true, Duration::ZERO)),
+            // The client must not learn of a new manifest that it could not get.
+            None if cached.is_some() && upstream.primary().is_exhausted() => {
+                if !upstream.has_alternatives() {
+                    return Err(upstream.away(true, Duration::ZERO));
+                }
+                self.by_digest(grant, image, digest).await?;
+                self.0.resolved.add(image, tag, digest);
+            }
             Some(_) | None => self.0.resolved.add(image, tag, digest),
         }
         Ok(found)

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 use uuid::Uuid;
 
-/// Longest wait for the responses of all earlier nodes. It is longer than their wait for the upstream, and ends while the client
+/// Longest wait for the responses of all earlier nodes. It is longer than their wait for one address of the upstream, and ends while the client
 /// still waits, so that this node can ask the upstream itself.
 const MEMBERS_WAIT: Duration = Duration::from_secs(17);
 /// Longest wait for the next bytes of a live node.

@@ -25,9 +25,11 @@ use tokio::time::timeout;
 
 /// Time after which the next endpoint is asked, too. The slow request continues, because the others may not have the content.
 const HEAD_START: Duration = Duration::from_secs(3);
+/// The same for an endpoint that was slow a moment ago.
+const SHORT_HEAD_START: Duration = Duration::from_millis(500);
 /// Longest wait for a response if the cache can answer instead.
 const CHECK_MAX: Duration = Duration::from_secs(5);
-const PASSED_OVER: &str = "was slow or broke off a download, so its alternatives are asked first";
+const PASSED_OVER: &str = "was slow or broke off a download, so its alternatives are asked sooner";
 
 /// Another registry whose images are cached.
 pub(super) struct Upstream {
@@ -81,7 +83,10 @@ impl Upstream {
         digest: &Digest,
         part: Option<Range<u64>>,
     ) -> Result<(Blob, &Endpoint), Error> {
-        self.ask(|endpoint| endpoint.blob(image, digest, part.clone())).await
+        // A download that has broken off must continue elsewhere. The primary has already had its say about the manifest.
+        let mut order = Vec::from_iter(&self.endpoints);
+        order.sort_by_cached_key(|endpoint| endpoint.is_demoted());
+        self.ask_in_order(order, |endpoint| endpoint.blob(image, digest, part.clone())).await
     }
 
     /// All tags of an image.
@@ -100,12 +105,24 @@ impl Upstream {
         if found.is_empty() && !self.is_primary(endpoint) { Err(endpoint.absent()) } else { Ok(found) }
     }
 
-    /// Sends a request to one endpoint after the other, and returns the first success. Without one, the error is the primary's.
+    /// The primary is first even if it was slow, so that no alternative serves an image that it denies.
     async fn ask<'a, T, F>(&'a self, request: impl Fn(&'a Endpoint) -> F) -> Result<(T, &'a Endpoint), Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let mut order = self.in_order().into_iter();
+        self.ask_in_order(Vec::from_iter(&self.endpoints), request).await
+    }
+
+    /// Sends a request to one endpoint after the other, and returns the first success. Without one, the error is the primary's.
+    async fn ask_in_order<'a, T, F>(
+        &'a self,
+        order: Vec<&'a Endpoint>,
+        request: impl Fn(&'a Endpoint) -> F,
+    ) -> Result<(T, &'a Endpoint), Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let mut order = order.into_iter();
         let mut running = FuturesUnordered::new();
         let mut primary_error = None;
         loop {
@@ -115,9 +132,11 @@ impl Upstream {
                 running.push(async move { (endpoint, response.await) });
             }
 
-            let patience = if order.as_slice().is_empty() { Duration::MAX } else { HEAD_START };
+            let was_slow = newest.is_some_and(Endpoint::is_demoted);
+            let head_start = if was_slow { SHORT_HEAD_START } else { HEAD_START };
+            let patience = if order.as_slice().is_empty() { Duration::MAX } else { head_start };
             let Ok(ended) = timeout(patience, running.next()).await else {
-                if let Some(slow) = newest {
+                if let Some(slow) = newest.filter(|_| !was_slow) {
                     slow.demote();
                 }
                 continue;
@@ -138,20 +157,12 @@ impl Upstream {
         }
     }
 
-    /// The endpoints as configured, except that the demoted ones come last.
-    fn in_order(&self) -> Vec<&Endpoint> {
-        let mut order = Vec::from_iter(&self.endpoints);
-        order.sort_by_cached_key(|endpoint| endpoint.is_demoted());
-        order
-    }
-
     fn is_primary(&self, endpoint: &Endpoint) -> bool {
         ptr::eq(endpoint, self.primary())
     }
 
-    /// True if each endpoint has said that it will refuse the next pull.
-    pub(super) fn is_exhausted(&self) -> bool {
-        self.endpoints.iter().all(Endpoint::is_exhausted)
+    pub(super) fn has_alternatives(&self) -> bool {
+        self.endpoints.len() > 1
     }
 
     /// Longest wait for the upstream if the cache can answer instead.

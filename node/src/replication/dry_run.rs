@@ -27,8 +27,11 @@ const PARALLEL: usize = 8;
 
 /// Fails if one of the registries does.
 pub(crate) async fn dry_run(rule: ReplicationRule, registry: &Registry) -> anyhow::Result<ReplicationPlan> {
-    let link =
-        Arc::new(Link::open(ReplicationRule { failover: false, ..rule }, Sites::new(registry.clone()), String::new())?);
+    anyhow::ensure!(
+        !rule.failover,
+        "a rule with `failover` copies everything, in either direction, and has no dry run"
+    );
+    let link = Arc::new(Link::open(rule, Sites::new(registry.clone()), String::new())?);
     let course = link.course(Pairings::default(), 0)?;
     let rule = course.rule();
 
@@ -85,12 +88,20 @@ impl Tally {
 
         // A signature follows an image that the target has, or would get.
         let mut attachments = Vec::new();
+        let mut untagged = BTreeSet::new();
         for tag in may_be_attachments {
-            let follows_a_copy = named_after(tag.as_str()).is_some_and(|image| self.counted.contains(&image));
-            if follows_a_copy || pair.wants_tag(&tag).await? {
-                attachments.push(Reference::Tag(tag));
+            let Some(image) = named_after(tag.as_str()) else { continue };
+            let is_image_planned = self.counted.contains(&image);
+            if !is_image_planned && !pair.wants_tag(&tag).await? {
+                continue;
             }
+            // A rule that selects the signature also copies the image, even if that has no tag.
+            if !is_image_planned && !pair.target.has(image).await? && pair.source.has(image).await? {
+                untagged.insert(Reference::Digest(image));
+            }
+            attachments.push(Reference::Tag(tag));
         }
+        self.add_images(pair, Vec::from_iter(untagged)).await?;
         self.add_images(pair, attachments).await
     }
 

@@ -19,6 +19,7 @@ enum Kind {
     Version,
 }
 
+/// Tags are compared by these fields, in their order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     kind: Kind,

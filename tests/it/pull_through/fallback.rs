@@ -313,6 +313,10 @@ async fn alternatives_stand_in_for_a_failing_upstream_with_their_own_credentials
     broken.finish().await;
     assert_only_login(&mirror, &basic("bob"));
 
+    // The broken download has put this upstream behind its alternatives, but what it refuses stays refused.
+    let refused = cache.client().send(Method::HEAD, &format!("/v2/broken.test/absent/blobs/{digest}")).await;
+    assert_eq!(refused.unwrap().status, 404);
+
     // Only the upstream can say that something does not exist, and a CA counts only where it is named.
     assert_error(&get(&cache, "/v2/down.test/other/tags/list").await, 503, "down.test responds with errors");
     assert_error(&get(&cache, "/v2/untrusted.test/app/tags/list").await, 502, "certificate that is not trusted");

@@ -82,7 +82,7 @@ impl Handler for PlanReplication {
 
         let name = rule.remote.name.clone();
         let plan = replication::dry_run(rule, context.registry()).await;
-        Ok(plan.map_err(|error| Refused::Conflict(format!("the rule {name} would fail: {error:#}")))?)
+        Ok(plan.map_err(|error| Refused::Conflict(format!("cannot plan the rule {name}: {error:#}")))?)
     }
 }
 

@@ -247,6 +247,20 @@ components:
       - unknown
       - blocked
       type: string
+    AlternativeStatus:
+      description: The state of an alternative of an upstream.
+      properties:
+        problem:
+          description: Error of a request that this node has just sent; `None` if the alternative responds.
+          type:
+          - string
+          - 'null'
+        url:
+          description: Its URL.
+          type: string
+      required:
+      - url
+      type: object
     AppliedConfiguration:
       description: The result of an apply.
       properties:
@@ -946,6 +960,9 @@ components:
           - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: End of its former secret, while that works.
+        has_harbor_secret:
+          description: True if its secret was imported from Harbor and has not been rotated since.
+          type: boolean
         last_used:
           description: Day of its last use in UTC, like `2026-12-27`.
           type:
@@ -1850,7 +1867,7 @@ components:
             type: string
           type: array
         dry_run:
-          description: Only check it.
+          description: Only check it. The answer is then true only if the import would change something.
           type: boolean
         expires:
           anyOf:
@@ -2790,6 +2807,11 @@ components:
         namespace:
           description: Name of the namespace.
           type: string
+        new_accounts:
+          description: Users and `robot:NAME` accounts that the caller is about to create. The plan does not warn that they are unknown.
+          items:
+            type: string
+          type: array
         text:
           description: The document as YAML or JSON.
           type: string
@@ -2801,11 +2823,37 @@ components:
       additionalProperties: false
       description: Asks what a document would change.
       properties:
+        new_accounts:
+          description: Users and `robot:NAME` accounts that the caller is about to create. The plan does not warn that they are unknown.
+          items:
+            type: string
+          type: array
         text:
           description: The document.
           type: string
       required:
       - text
+      type: object
+    PlanReplication:
+      additionalProperties: false
+      description: Asks what a rule would copy now. It reads both registries, and changes neither.
+      properties:
+        password:
+          anyOf:
+          - $ref: '#/components/schemas/Password'
+          - type: 'null'
+          description: The password for `username` in `settings`, as for `SetRemote`.
+        rule:
+          description: Name of an existing rule. Give either this or `settings`.
+          type:
+          - string
+          - 'null'
+        settings:
+          additionalProperties: true
+          description: A new or changed rule, as for `SetRemote`. It is not stored.
+          type:
+          - object
+          - 'null'
       type: object
     PlanTag:
       additionalProperties: false
@@ -2830,6 +2878,21 @@ components:
           type: string
       required:
       - rule
+      type: object
+    PlannedCopy:
+      description: A tag or an untagged image that a rule would copy.
+      properties:
+        bytes:
+          description: Its size, without what the target has or an earlier copy brings.
+          format: uint64
+          minimum: 0
+          type: integer
+        name:
+          description: Its name at the target.
+          type: string
+      required:
+      - name
+      - bytes
       type: object
     Policy:
       description: The policy in force.
@@ -3517,6 +3580,41 @@ components:
         required:
         - run
         type: object
+    ReplicationPlan:
+      description: The result of a dry run of a rule.
+      properties:
+        bytes:
+          description: Size of the manifests and blobs that the target lacks for them.
+          format: uint64
+          minimum: 0
+          type: integer
+        copies:
+          description: The first 10,000 copies.
+          items:
+            $ref: '#/components/schemas/PlannedCopy'
+          type: array
+        images:
+          description: Number of tags and untagged images that would be copied.
+          format: uint64
+          minimum: 0
+          type: integer
+        present:
+          description: Number of those that the target has already.
+          format: uint64
+          minimum: 0
+          type: integer
+        warnings:
+          description: Patterns that match nothing, and differences that the rule would leave.
+          items:
+            type: string
+          type: array
+      required:
+      - images
+      - bytes
+      - present
+      - copies
+      - warnings
+      type: object
     ResetPassword:
       additionalProperties: false
       description: Gives a local user a new password, and ends their sessions.
@@ -4538,6 +4636,11 @@ components:
     UpstreamStatus:
       description: The state of an upstream.
       properties:
+        alternatives:
+          description: The registries that are asked while this one fails, in their order.
+          items:
+            $ref: '#/components/schemas/AlternativeStatus'
+          type: array
         bytes:
           description: Their size in bytes.
           format: uint64
@@ -6332,6 +6435,27 @@ paths:
       summary: Asks what a document would change.
       tags:
       - policy
+  /operations/PlanReplication:
+    post:
+      operationId: opPlanReplication
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/PlanReplication'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ReplicationPlan'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks what a rule would copy now. It reads both registries, and changes neither.
+      tags:
+      - replication
   /operations/PlanTag:
     post:
       operationId: opPlanTag

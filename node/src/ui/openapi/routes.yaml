@@ -944,3 +944,4 @@ components:
         expired: {type: boolean}
         former_expires: {type: [string, 'null'], format: date-time, description: 'Expiry of the previous secret, while it is still valid.'}
         last_used: {type: [string, 'null'], format: date}
+        has_harbor_secret: {type: boolean, description: 'Set if its secret was imported from Harbor and has not been rotated since.'}

@@ -306,16 +306,15 @@ async fn alternatives_stand_in_for_a_failing_upstream_with_their_own_credentials
         assert_only_login(&closed, "");
         assert_only_login(&mirror, &basic("bob"));
     }
+    // This upstream has just been slow, but what it refuses stays refused.
+    let uncached = format!("/v2/stalled.test/absent/blobs/{}", digest_of(&layer(2)));
+    assert_eq!(cache.client().send(Method::HEAD, &uncached).await.unwrap().status, 404);
     assert_only_login(&primary, &basic("ann"));
 
     let broken = Begun::open(&cache.nodes[0].http, "broken.test/broken", layer(1)).await;
     pause.close();
     broken.finish().await;
     assert_only_login(&mirror, &basic("bob"));
-
-    // The broken download has put this upstream behind its alternatives, but what it refuses stays refused.
-    let refused = cache.client().send(Method::HEAD, &format!("/v2/broken.test/absent/blobs/{digest}")).await;
-    assert_eq!(refused.unwrap().status, 404);
 
     // Only the upstream can say that something does not exist, and a CA counts only where it is named.
     assert_error(&get(&cache, "/v2/down.test/other/tags/list").await, 503, "down.test responds with errors");

@@ -62,7 +62,8 @@ async fn a_dry_run_names_the_copies_and_their_bytes_and_changes_nothing() {
     assert_eq!([&planned["copies"], &planned["bytes"]], [&copies, &json!(manifest + 10_000)]);
     assert_eq!(planned["warnings"], json!(["`v.*` matches no existing tag; did you mean `v*`?"]));
     assert_eq!(names(&mirror.client(), "vendor/agent").await, ["own"]);
-    assert!(printed(node, "replication status").await.contains("no replication rule has run"));
+    let status: Value = serde_json::from_str(&node.ask(&["replication", "status", "--json"]).await).unwrap();
+    assert_eq!(status, json!({"rules": [], "sites": []}));
 
     std::fs::write(&file, json!([with(rule, &json!({"repositories": ["agnet"]}))]).to_string()).unwrap();
     let failure = printed(node, &format!("replication plan --file {}", file.display())).await;

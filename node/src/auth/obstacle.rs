@@ -31,6 +31,8 @@ pub(crate) enum Obstacle {
          `flotillactl namespace plan` and add its `--remove`"
     )]
     UnconfirmedRemovals { now: u64, later: u64 },
+    #[error("nothing was changed, because the plan has changed since the preview: run the command again to review it")]
+    PlanChanged,
 }
 
 impl Obstacle {
@@ -45,6 +47,7 @@ impl Obstacle {
             Self::NamespaceInUse(_) => Refused::AlreadyExists,
             Self::NoOwner(_) => Refused::Invalid,
             Self::ImagesRunning { .. } | Self::UnconfirmedRemovals { .. } => Refused::Unconfirmed,
+            Self::PlanChanged => Refused::Outdated,
         };
         kind(self.to_string())
     }

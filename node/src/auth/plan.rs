@@ -2,7 +2,7 @@
 //!
 //! The web UI renders them itself (`ui::plan`). The CLI and the API get the released types, in which each is a line of text.
 
-use super::document::Item;
+use super::{Obstacle, document::Item};
 use crate::warning::Warning;
 use flotilla_proto::{
     admin::{
@@ -12,6 +12,8 @@ use flotilla_proto::{
     },
     trust::Blocks,
 };
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
 use std::fmt;
 
 /// The plan of a policy, or of a namespace's document. [`Plan`] describes the fields.
@@ -26,11 +28,24 @@ pub(crate) struct DocumentPlan {
     pub(crate) blocks: Option<Blocks>,
 }
 
-/// The effects of creating, transferring or deleting a namespace, or of a new quota.
+/// The effects of creating, transferring or deleting a namespace, of a rename, or of a new quota.
 #[derive(Debug, Default)]
 pub(crate) struct OwnershipEffects {
     pub(crate) changes: Vec<Change>,
     pub(crate) warnings: Vec<Warning>,
+}
+
+impl OwnershipEffects {
+    /// Identifies all that a preview shows.
+    pub(crate) fn id(&self) -> String {
+        let shown = json!([lines(&self.changes), lines(&self.warnings)]);
+        hex::encode(&Sha256::digest(shown.to_string())[..8])
+    }
+
+    /// Fails if the caller has confirmed a preview, and that had other effects.
+    pub(crate) fn ensure_as_previewed(&self, previewed_id: Option<&str>) -> Result<(), Obstacle> {
+        if previewed_id.is_some_and(|id| id != self.id()) { Err(Obstacle::PlanChanged) } else { Ok(()) }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -82,6 +97,6 @@ impl From<DocumentPlan> for Plan {
 
 impl From<OwnershipEffects> for NamespaceChange {
     fn from(effects: OwnershipEffects) -> Self {
-        Self { changes: lines(&effects.changes), warnings: lines(&effects.warnings) }
+        Self { changes: lines(&effects.changes), warnings: lines(&effects.warnings), plan: Some(effects.id()) }
     }
 }

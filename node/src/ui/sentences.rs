@@ -49,6 +49,10 @@ pub(crate) fn obstacle(obstacle: &Obstacle) -> String {
         Obstacle::ImagesRunning { running } => {
             format!("{running}; stop them first, or select “Delete even if images are running”")
         }
+        Obstacle::PlanChanged => {
+            "the namespace has changed since the preview, so nothing was applied; review the new preview below"
+                .to_owned()
+        }
         Obstacle::UnconfirmedRemovals { now, later } => {
             format!("retention would delete {now} now and {later} later; preview the change again to confirm")
         }

@@ -32,6 +32,9 @@ pub struct TransferNamespace {
     /// Keep the rules of the document, the robots and the webhooks.
     #[serde(default)]
     pub keep_team: bool,
+    /// The `plan` in the answer to a dry run. The request is refused if its changes or warnings are no longer the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
     /// Only report what would change.
     #[serde(default)]
     pub dry_run: bool,
@@ -47,6 +50,9 @@ pub struct DeleteNamespace {
     /// Also if some of its images are reported to run.
     #[serde(default)]
     pub force: bool,
+    /// The `plan` in the answer to a dry run. The request is refused if its changes or warnings are no longer the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
     /// Only report what would change.
     #[serde(default)]
     pub dry_run: bool,
@@ -71,4 +77,7 @@ pub struct NamespaceChange {
     pub changes: Vec<String>,
     /// Rights and settings that stay, although the admin may expect them to end.
     pub warnings: Vec<String>,
+    /// An opaque ID of these changes and warnings. After a dry run, send it as the `plan` of the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
 }

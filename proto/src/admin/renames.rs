@@ -16,6 +16,9 @@ pub struct RenameRepository {
     pub to: String,
     /// Time for which pulls of the old name still work, with the permissions of the new one; `30d` by default.
     pub forward: Option<String>,
+    /// The `plan` in the answer to a dry run. The request is refused if its changes or warnings are no longer the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
     /// Only report what would change.
     #[serde(default)]
     pub dry_run: bool,
@@ -32,6 +35,9 @@ pub struct RenameNamespace {
     pub to: String,
     /// Time for which pulls of the old names still work, with the permissions of the new ones; `30d` by default.
     pub forward: Option<String>,
+    /// The `plan` in the answer to a dry run. The request is refused if its changes or warnings are no longer the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
     /// Only report what would change.
     #[serde(default)]
     pub dry_run: bool,

@@ -85,6 +85,49 @@ async fn a_namespace_moves_with_its_team() {
 }
 
 #[tokio::test]
+async fn a_confirmed_plan_is_refused_once_it_has_changed() {
+    let site = Site::with_team(1).await;
+    site.push(&user("ann"), "pay/api", "v1").await;
+    let previewed = async |operation: &str, mut request: Value| {
+        request["dry_run"] = true.into();
+        request["plan"] = site.ask("admin", operation, request.clone()).await["plan"].clone();
+        request["dry_run"] = false.into();
+        request
+    };
+    let deletion = ("DeleteNamespace", json!({"namespace": "pay"}));
+    let transfer = ("TransferNamespace", json!({"namespace": "pay", "owners": ["carol"]}));
+    let handover = ("TransferNamespace", json!({"namespace": "pay", "owners": ["carol"], "keep_team": true}));
+    let namespace_rename = ("RenameNamespace", json!({"from": "pay", "to": "cash"}));
+    let repository_rename = ("RenameRepository", json!({"from": "pay/api", "to": "pay/web"}));
+    fs::write(site.path("names.yml"), POLICY.replace("base/**", "pay/api")).unwrap();
+
+    for (command, affected) in [
+        ("robot create pay/ci --allow pay/**:pull", vec![&deletion, &transfer, &handover, &namespace_rename]),
+        ("webhook add pay chat https://hooks.example.com/chat --event finding", vec![&deletion, &transfer, &handover]),
+        ("repository rename pay/api pay/app --forward 0 --yes", vec![&deletion, &namespace_rename]),
+        ("repository rename pay/app pay/api --forward 0 --yes", vec![]),
+        ("policy apply ./names.yml", vec![&repository_rename]),
+    ] {
+        let mut confirmations = Vec::new();
+        for (operation, request) in affected {
+            confirmations.push((*operation, previewed(operation, request.clone()).await));
+        }
+        site.ok(command).await;
+        for (operation, confirmation) in confirmations {
+            let (status, answer) = site.call("admin", operation, confirmation).await;
+            assert_eq!(status, 412, "{operation} after {command}: {answer}");
+        }
+    }
+
+    let kept = site.ok("namespace transfer pay --owner carol --keep-team --dry-run").await;
+    assert!(kept.contains("rotate them: pay/ci") && kept.contains("chat (https://hooks.example.com"), "{kept}");
+
+    let (operation, request) = deletion;
+    let deleted = site.ask("admin", operation, previewed(operation, request).await).await;
+    assert_eq!(deleted["changes"][0], "- namespace pay");
+}
+
+#[tokio::test]
 async fn a_rename_that_would_expose_tags_to_deletion_is_refused() {
     let site = Site::with_team(1).await;
     let rules = "immutable: [{repositories: ['pay/api'], tags: [v1]}]\nretention: [{repositories: ['tmp/**'], tags: ['*'], last: 1}]\n";

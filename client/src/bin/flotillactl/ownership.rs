@@ -108,50 +108,55 @@ pub(crate) async fn run(node: &Node, command: Ownership) -> anyhow::Result<()> {
             send(node, SetNamespaceQuota { namespace, quota: size }, &done).await
         }
         Ownership::Transfer { namespace, owners, keep_team, confirmation } => {
-            let request = |dry_run| TransferNamespace {
+            let request = |dry_run, plan| TransferNamespace {
                 namespace: namespace.clone(),
                 owners: owners.clone(),
                 keep_team,
+                plan,
                 dry_run,
             };
             confirm_and_send(node, request, &confirmation, &format!("{namespace} is transferred")).await
         }
         Ownership::Rename(Rename { from, to, forward, confirmation }) => {
-            let request = |dry_run| RenameNamespace {
+            let request = |dry_run, plan| RenameNamespace {
                 from: from.clone(),
                 to: to.clone(),
                 forward: Some(forward.clone()),
+                plan,
                 dry_run,
             };
             confirm_and_send(node, request, &confirmation, &format!("{from} is now {to}")).await
         }
         Ownership::Delete { namespace, force, confirmation } => {
-            let request = |dry_run| DeleteNamespace { namespace: namespace.clone(), force, dry_run };
+            let request = |dry_run, plan| DeleteNamespace { namespace: namespace.clone(), force, plan, dry_run };
             let done = format!("{namespace} is deleted; `flotillactl repository trash` shows what can be restored");
             confirm_and_send(node, request, &confirmation, &done).await
         }
     }
 }
 
-/// `request` makes the request, or with `true` its dry run.
+/// `request` gets the fields `dry_run` and `plan`. An older node returns no plan ID, and so is sent none.
 pub(crate) async fn confirm_and_send<R: Request<Answer = NamespaceChange>>(
     node: &Node,
-    request: impl Fn(bool) -> R,
+    request: impl Fn(bool, Option<String>) -> R,
     confirmation: &Confirmation,
     conclusion: &str,
 ) -> anyhow::Result<()> {
     if confirmation.dry_run {
-        return send(node, request(true), "nothing was changed").await;
-    }
-    if confirmation.yes {
-        return send(node, request(false), conclusion).await;
+        return send(node, request(true, None), "nothing was changed").await;
     }
 
     let connection = node.open()?;
-    node.show(&connection.ask(request(true)).await?, describe)?;
+    let preview = connection.ask(request(true, None)).await?;
+    let confirmed = request(false, preview.plan.clone());
+    if confirmation.yes {
+        return send(node, confirmed, conclusion).await;
+    }
+
+    node.show(&preview, describe)?;
     ensure!(io::stdin().is_terminal(), "nothing was changed: add --yes to apply this plan");
     ensure!(agrees("Apply this plan?")?, "nothing was changed");
-    node.show(&connection.ask(request(false)).await?, |_| output::line(conclusion))
+    node.show(&connection.ask(confirmed).await?, |_| output::line(conclusion))
 }
 
 async fn send(node: &Node, request: impl Request<Answer = NamespaceChange>, conclusion: &str) -> anyhow::Result<()> {

@@ -129,10 +129,11 @@ pub(crate) async fn run(node: &Node, command: Repository) -> anyhow::Result<()> 
         }
         Repository::Rename(Rename { from, to, forward, confirmation }) => {
             let (from, to) = (name(&from)?.to_string(), name(&to)?.to_string());
-            let request = |dry_run| RenameRepository {
+            let request = |dry_run, plan| RenameRepository {
                 from: from.clone(),
                 to: to.clone(),
                 forward: Some(forward.clone()),
+                plan,
                 dry_run,
             };
             confirm_and_send(node, request, &confirmation, &format!("{from} is now {to}")).await

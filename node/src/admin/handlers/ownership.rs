@@ -64,10 +64,13 @@ impl Handler<OwnershipEffects> for TransferNamespace {
 
     async fn run(self, context: &Context) -> Result<OwnershipEffects> {
         let change = OwnershipChange::Transfer { owners: self.owners, keep_team: self.keep_team };
+        let management = context.management()?;
+        let plan = management.plan_ownership(names::namespace(&self.namespace)?, change).await?;
+        plan.report.ensure_as_previewed(self.plan.as_deref())?;
         if self.dry_run {
-            return preview_ownership(context, &self.namespace, change).await;
+            return Ok(plan.report);
         }
-        change_ownership(context, &self.namespace, change).await
+        Ok(management.apply_ownership(plan, context.actor()).await?)
     }
 }
 
@@ -79,8 +82,8 @@ impl Handler<OwnershipEffects> for DeleteNamespace {
     });
 
     async fn run(self, context: &Context) -> Result<OwnershipEffects> {
-        let namespace = &self.namespace;
-        let mut report = preview_ownership(context, namespace, OwnershipChange::Delete).await?;
+        let namespace = names::namespace(&self.namespace)?;
+        let mut report = context.management()?.plan_ownership(namespace, OwnershipChange::Delete).await?.report;
 
         let registry = context.registry().clone();
         let folder = format!("{namespace}/");
@@ -91,6 +94,7 @@ impl Handler<OwnershipEffects> for DeleteNamespace {
         }
         report.changes.extend(content.changes);
         report.warnings.extend(content.running.into_iter().map(Warning::Other));
+        report.ensure_as_previewed(self.plan.as_deref())?;
         if self.dry_run {
             return Ok(report);
         }
@@ -98,7 +102,7 @@ impl Handler<OwnershipEffects> for DeleteNamespace {
         let incomplete =
             |error: Error| error.incomplete(format!("{namespace} may be deleted in part; repeat the command"));
         change_ownership(context, namespace, OwnershipChange::BeginDeletion).await.map_err(incomplete)?;
-        trash_repositories(context, &format!("{namespace}/")).await.map_err(incomplete)?;
+        trash_repositories(context, namespace, &content.repositories).await.map_err(incomplete)?;
         change_ownership(context, namespace, OwnershipChange::Delete).await.map_err(incomplete)?;
         info!("{} deleted the namespace {namespace}", context.who());
         Ok(report)
@@ -108,10 +112,6 @@ impl Handler<OwnershipEffects> for DeleteNamespace {
 fn namespace_event(name: &'static str, namespace: &str, owners: &[String]) -> AuditEvent {
     let owners = owners.iter().take(OWNERS_MAX).filter_map(|owner| text(owner)).collect();
     AuditEvent { namespace: text(namespace), owners, ..AuditEvent::about("namespace", name) }
-}
-
-async fn preview_ownership(context: &Context, namespace: &str, change: OwnershipChange) -> Result<OwnershipEffects> {
-    Ok(context.management()?.plan_ownership(names::namespace(namespace)?, change).await?.report)
 }
 
 async fn change_ownership(context: &Context, namespace: &str, change: OwnershipChange) -> Result<OwnershipEffects> {
@@ -136,6 +136,8 @@ fn parse_quota(text: &str) -> Result<u64> {
 /// The content of a namespace, as lines of a plan.
 #[derive(Default)]
 struct Content {
+    /// The names of all repositories, also of those that the plan only counts.
+    repositories: Vec<String>,
     /// One line for each repository.
     changes: Vec<Change>,
     /// The repositories whose images are reported to run.
@@ -146,7 +148,6 @@ struct Content {
 fn survey(registry: &Registry, folder: &str) -> Result<Content> {
     let view = registry.metadata().view()?;
     let mut content = Content::default();
-    let mut unlisted: u64 = 0;
     let mut after: Option<String> = None;
     loop {
         let page = view.repository_records(folder, after.as_deref(), PAGE)?;
@@ -156,6 +157,7 @@ fn survey(registry: &Registry, folder: &str) -> Result<Content> {
         for repository in &page {
             ensure_deletable(registry, &view, repository)?;
             let name = &repository.name;
+            content.repositories.push(name.clone());
             let sources = view.sources_in(name, REPORTED_MAX)?;
             if !sources.is_empty() && content.running.len() < LISTED_MAX {
                 content.running.push(format!("images of {name} run in {}", sources.join(", ")));
@@ -166,12 +168,11 @@ fn survey(registry: &Registry, folder: &str) -> Result<Content> {
                     count(repository.tags, "tag"),
                     size(repository.bytes)
                 )));
-            } else {
-                unlisted += 1;
             }
         }
     }
 
+    let unlisted = content.repositories.len().saturating_sub(LISTED_MAX);
     content.changes.extend((unlisted > 0).then(|| Change::removes(format!("and {unlisted} more repositories"))));
     Ok(content)
 }
@@ -196,23 +197,19 @@ fn ensure_deletable(registry: &Registry, view: &View, repository: &wire::Reposit
     Ok(())
 }
 
-async fn trash_repositories(context: &Context, folder: &str) -> Result<()> {
-    let metadata = context.metadata();
-    let mut after: Option<String> = None;
-    loop {
-        let page = metadata.view()?.repository_records(folder, after.as_deref(), PAGE)?;
-        let Some(last) = page.last() else { break };
-        after = Some(last.name.clone());
-
+/// Deletes only the repositories of the plan, and fails if the namespace has got another one since.
+async fn trash_repositories(context: &Context, namespace: &str, planned: &[String]) -> Result<()> {
+    for page in planned.chunks(PAGE) {
         let mut deletions = Vec::new();
-        for repository in &page {
-            deletions.push(trash_repository(context, &repository.name));
+        for name in page {
+            deletions.push(trash_repository(context, name));
         }
         try_join_all(deletions).await?;
     }
 
     // Rights from the policy go on during a deletion.
-    if let Some(new) = context.view().await?.repository_records(folder, None, 1)?.first() {
+    let folder = format!("{namespace}/");
+    if let Some(new) = context.view().await?.repository_records(&folder, None, 1)?.first() {
         refuse!(Conflict, "somebody still pushes to {}", new.name);
     }
     Ok(())

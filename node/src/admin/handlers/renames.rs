@@ -52,7 +52,7 @@ impl Handler<OwnershipEffects> for RenameRepository {
             effects: OwnershipEffects::default(),
             command,
         };
-        plan.finish(context, view, self.dry_run).await
+        plan.finish(context, view, self.plan.as_deref(), self.dry_run).await
     }
 }
 
@@ -82,7 +82,7 @@ impl Handler<OwnershipEffects> for RenameNamespace {
         for wire::Repository { name, .. } in repositories {
             moves.push((names::repository_name(&name)?, names::repository_name(&name.replacen(from, to, 1))?));
         }
-        RenamePlan { command, steps, moves, effects }.finish(context, view, self.dry_run).await
+        RenamePlan { command, steps, moves, effects }.finish(context, view, self.plan.as_deref(), self.dry_run).await
     }
 }
 
@@ -102,7 +102,13 @@ struct RenamePlan {
 
 impl RenamePlan {
     /// Checks the plan, and stores it unless this is a dry run.
-    async fn finish(self, context: &Context, view: View, is_dry_run: bool) -> Result<OwnershipEffects> {
+    async fn finish(
+        self,
+        context: &Context,
+        view: View,
+        previewed_id: Option<&str>,
+        is_dry_run: bool,
+    ) -> Result<OwnershipEffects> {
         let Self { command: wire::Rename { from, to, forward_ms }, steps, moves, mut effects } = self;
         let steps = Vec::from_iter(steps.into_iter().map(|kind| wire::ChangeStep { kind: Some(kind) }));
         let lines =
@@ -121,6 +127,7 @@ impl RenamePlan {
             .warnings
             .splice(..0, public.map(|name| format!("the policy lets anonymous clients pull {name}").into()));
 
+        effects.ensure_as_previewed(previewed_id)?;
         if !is_dry_run {
             context.management()?.change_together(context.actor(), steps).await?;
             info!("{} renamed {from} to {to}", context.who());

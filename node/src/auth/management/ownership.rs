@@ -220,6 +220,9 @@ fn plan(view: &View, namespace: &str, change: &OwnershipChange) -> Result<Owners
     ensure_room_for_document(view, &in_force)?;
 
     let mut report = OwnershipEffects::default();
+    if matches!(change, OwnershipChange::Delete) {
+        report.changes.push(Change::removes(format!("namespace {namespace}")));
+    }
     let [before, after] = [&in_force, &next].map(|record| items(namespace, record));
     report.changes.extend(before.iter().filter(|item| !after.contains(item)).cloned().map(Change::Removes));
     report.changes.extend(after.iter().filter(|item| !before.contains(item)).cloned().map(Change::Adds));
@@ -246,6 +249,9 @@ fn plan(view: &View, namespace: &str, change: &OwnershipChange) -> Result<Owners
         }
     }
     warnings.extend(robots.warnings);
+    if matches!(change, OwnershipChange::Transfer { keep_team: true, .. }) {
+        warnings.extend(kept_robots_and_webhooks(view, namespace)?);
+    }
     warnings.extend(quota_warning(view, &policy, namespace, &next)?);
     report.warnings = warnings.into_iter().map(Warning::Other).collect();
 
@@ -315,6 +321,33 @@ fn lasting_rights(
         }
     }
     warnings.extend(next.rules.iter().map(|rule| format!("the document keeps its rule {}", document::line(rule))));
+    Ok(warnings)
+}
+
+/// Warnings about the ways into a namespace that its former owners have after a transfer that keeps the team.
+fn kept_robots_and_webhooks(view: &View, namespace: &str) -> Result<Vec<String>, Error> {
+    let without_team = OwnershipChange::Transfer { owners: Vec::new(), keep_team: false };
+    let robots = affected_robots(view, namespace, &without_team)?;
+    let mut warnings = robots.warnings;
+
+    let names = Vec::from_iter(robots.ending.into_iter().map(|(name, _)| name));
+    if !names.is_empty() {
+        warnings.push(format!(
+            "these robots are kept, and the former owners may still have their secrets, so rotate them: {}",
+            names.join(", ")
+        ));
+    }
+
+    let mut webhooks = Vec::new();
+    for (_, name, webhook) in view.webhooks(Some(namespace))? {
+        webhooks.push(format!("{name} ({})", webhook.target.unwrap_or_default().origin));
+    }
+    if !webhooks.is_empty() {
+        warnings.push(format!(
+            "these webhooks are kept, and the former owners may still read what they send: {}",
+            webhooks.join(", ")
+        ));
+    }
     Ok(warnings)
 }
 

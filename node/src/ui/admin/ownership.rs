@@ -50,15 +50,24 @@ impl AdminPage<'_> {
     /// Shows what a form would do, and sends its `fields` again with the confirmation.
     pub(crate) fn confirm_ownership(&self, name: &str, fields: &[(&str, String)], change: &OwnershipEffects) -> Markup {
         let hidden: Vec<(&str, &str)> = fields.iter().map(|(field, value)| (*field, value.as_str())).collect();
+        let is_deletion = hidden.contains(&("action", "delete"));
         let content = html! {
+            input type="hidden" name="plan" value=(change.id());
+            @if is_deletion {
+                p.note.bad {
+                    "The namespace " (name) " will be deleted with its settings, robot accounts, webhooks and activity. "
+                    "Its repositories will be moved to the trash."
+                }
+            }
             (plan::changes(self.frame, &change.changes, &change.warnings))
             div.buttons {
                 a.btn href=(self.link(&hidden)) { "Cancel" }
                 button.btn.danger name="confirmed" value="yes" { "Apply" }
             }
         };
+        let action = if is_deletion { "deletion" } else { "transfer" };
         self.write(
-            &format!("Preview changes to {name}"),
+            &format!("Preview the {action} of the namespace {name}"),
             "No changes have been applied yet.",
             &self.form("stack", &hidden, &content),
         )

@@ -156,7 +156,12 @@ impl NamespacePlan {
 }
 
 fn transfer(namespace: &str, owners: &[String]) -> TransferNamespace {
-    TransferNamespace { namespace: namespace.to_owned(), owners: owners.to_vec(), keep_team: true, dry_run: false }
+    TransferNamespace {
+        namespace: namespace.to_owned(),
+        owners: owners.to_vec(),
+        keep_team: true,
+        ..Default::default()
+    }
 }
 
 async fn plan_owners(registry: &admin::Node, namespace: &str, owners: &[String]) -> anyhow::Result<Vec<String>> {

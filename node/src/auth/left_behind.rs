@@ -133,6 +133,7 @@ fn in_policy(view: &View, rules: &Rules, name: &str) -> Result<Vec<Item>, metada
     let mut places: BTreeSet<String> = rules.groups(identity).map(|group| format!("the group {group}")).collect();
     places.extend(rules.is_admin(identity).then(|| "`admins`".to_owned()));
     places.extend(rules.is_auditor(identity).then(|| "`auditors`".to_owned()));
+    places.extend(rules.exceptions_for(name).into_iter().map(|key| format!("`{key}`")));
     let naming = (0..rules.written().len()).filter(|position| rules.users_of(*position).any(|user| user == name));
     places.extend(naming.map(|position| format!("rule {}", position + 1)));
 
@@ -176,7 +177,11 @@ pub(super) fn is_known_as(account: &Account, text: &str) -> bool {
 /// One line for each item of an account.
 pub(super) fn of_account(view: &View, rules: &Rules, account: &Account) -> Result<Vec<String>, metadata::Error> {
     let is_own = |item: &Item| is_known_as(account, &item.account_key) || is_known_as(account, &item.person);
-    Ok(lines(in_policy(view, rules, account.name())?.into_iter().chain(all(view, rules)?.into_iter().filter(is_own))))
+    let mut items = in_policy(view, rules, account.name())?;
+    for former_name in account.record.names.iter().filter(|name| *name != account.name()) {
+        items.extend(in_policy(view, rules, former_name)?);
+    }
+    Ok(lines(items.into_iter().chain(all(view, rules)?.into_iter().filter(is_own))))
 }
 
 fn lines(items: impl Iterator<Item = Item>) -> Vec<String> {

@@ -343,6 +343,19 @@ impl Rules {
             .chain(self.rates.iter().flat_map(|(subjects, _)| subjects))
     }
 
+    /// The keys among `ignorepulls`, `exempt` and `rates` that name a user in full.
+    pub(super) fn exceptions_for(&self, user: &str) -> Vec<&'static str> {
+        let names_user = |subjects: &[Subject]| {
+            subjects.iter().any(|subject| matches!(subject, Subject::Name(name) if name.as_literal() == Some(user)))
+        };
+        let keys = [
+            ("ignorepulls", names_user(&self.ignored)),
+            ("exempt", names_user(&self.exempt)),
+            ("rates", self.rates.iter().any(|(subjects, _)| names_user(subjects))),
+        ];
+        keys.into_iter().filter_map(|(key, has_user)| has_user.then_some(key)).collect()
+    }
+
     /// The first entry of `rates` that names the caller, with its position.
     fn rate_entry(&self, caller: Identity<'_>) -> Option<(usize, &RateEntry)> {
         self.rates.iter().enumerate().find(|(_, (subjects, _))| self.find(subjects, caller, |_, _| Some(())).is_some())

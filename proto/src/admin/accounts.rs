@@ -112,9 +112,16 @@ pub struct Details {
     pub logins: Vec<Login>,
     /// The robot secrets that the person has received, and that the cluster still has a record of.
     pub secrets: Vec<ReceivedSecret>,
-    /// The working robot secrets, the webhooks and the places in namespaces that outlast the account, one line each.
+    /// The working robot secrets, the webhooks, and the places in the policy and in namespaces that outlast the account, one line
+    /// each.
     #[serde(default)]
     pub left_behind: Vec<String>,
+    /// True for a local user who was removed. The account cannot be unblocked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_removed: bool,
+    /// True for a removed user whose name can be released now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_release: bool,
     /// Limits of what the cluster knows about it.
     pub notes: Vec<String>,
 }

@@ -209,12 +209,12 @@ async fn a_name_is_not_reused_while_anything_is_granted_to_it() {
     let cluster = start().await;
     let node = &cluster.nodes[0];
     add_user(node, "dora").await;
-    apply(node, TEAM.replace("[root]", "['@ops']") + "groups: {ops: [dora]}").await;
+    apply(node, TEAM.replace("[root]", "['@ops']") + "groups: {ops: [dora]}\nignorepulls: [dora]").await;
     apply_namespace(node, "rules: [{repositories: 'pay/**', users: dora, rights: pull}]").await;
 
     let removed = node.ask(&["user", "remove", "dora"]).await;
     let refusal = failure(node, &["account", "release", "dora"]).await;
-    for place in ["`admins`", "the group ops", "permissions in pay"] {
+    for place in ["`admins`", "`ignorepulls`", "the group ops", "permissions in pay"] {
         assert!(removed.contains(place) && refusal.contains(place), "{place}: {removed}{refusal}");
     }
     failure(node, &["user", "add", "dora", "--force"]).await;

@@ -12,7 +12,7 @@ use flotilla_tests::{
     wait::PATIENCE,
     wait_for,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const POLICY: &str = "admins: [ann]\nrules: [{repositories: ['team/**'], users: [eve], rights: [push, manage]}]";
 
@@ -78,6 +78,7 @@ async fn an_admin_adds_a_user_who_chooses_a_password_pushes_and_is_removed() {
 
     admin.press("a", "Back to users").await;
     admin.press("[aria-label='Remove: eve']", "Remove").await;
+    admin.see("li", "rule 1 of the policy").await;
     admin.press(".danger", "Remove").await;
     admin.see("main", "the local user was removed").await;
     for node in cluster.nodes.iter().chain(&stateless.nodes) {
@@ -87,4 +88,22 @@ async fn an_admin_adds_a_user_who_chooses_a_password_pushes_and_is_removed() {
     }
     eve.open(&format!("{base}/ui/")).await;
     eve.see("h1", "Sign in").await;
+
+    // The page of the removed user offers only the steps that can succeed.
+    let actions = "return [...document.querySelectorAll('main form button')].map(button => button.innerText)";
+    assert_eq!(admin.run(actions).await, json!(["Revoke secrets"]));
+    admin.open(&format!("{base}/ui/-/robots")).await;
+    admin.see("li", "It can only pull, because eve has lost their access").await;
+
+    let account = format!("{base}/ui/-/admin/accounts?account=");
+    apply(&cluster.nodes[0], "admins: [ann]\nrules: []").await;
+    admin.open(&format!("{account}eve")).await;
+    admin.press("button", "Revoke secrets").await;
+    admin.press(".danger", "Revoke secrets").await;
+    admin.press("button", "Release name").await;
+    admin.press(".danger", "Release name").await;
+    admin.see("h1", "Local users").await;
+    admin.open(&format!("{account}nobody")).await;
+    admin.see("main", "not found").await;
+    assert!(!admin.run("return document.title").await.to_string().contains("Conflict"));
 }

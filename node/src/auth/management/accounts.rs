@@ -62,19 +62,22 @@ impl AccessManagement<'_> {
         let is_in_file = self.access.is_in_file(&account.key).await;
         let view = self.records.metadata.view()?;
         let sso = self.access.sso();
-        let mut details = Details { account: describe(&view, sso, &account, is_in_file)?, ..Default::default() };
+        let is_removed = super::users::is_removed(&account.record);
+        let mut details =
+            Details { account: describe(&view, sso, &account, is_in_file)?, is_removed, ..Default::default() };
         let identity = Identity { name: Some(account.name()), groups: &account.record.groups, ..Identity::default() };
         details.groups = self.access.policy().rules().groups(identity).cloned().collect();
         details.logins = self.logins.describe(&view, open_logins(&view, &account.record)?)?.logins;
         details.secrets = received_secrets(&view, &account)?;
-        if is_in_file {
+        if is_in_file && is_removed {
+            details
+                .notes
+                .push("the password file still has this name: remove that line before you release it".to_owned());
+        } else if is_in_file {
             details
                 .notes
                 .push("docker keeps this user's password, and sign-ins on the page are not recorded".to_owned());
-        } else if account.record.source.is_empty()
-            && details.secrets.is_empty()
-            && !super::users::is_removed(&account.record)
-        {
+        } else if account.record.source.is_empty() && details.secrets.is_empty() && !is_removed {
             details.notes.push("no one is known by this name, so check it with `flotillactl access test`".to_owned());
         } else if let Some(provider) = sso.provider()
             && !details.logins.is_empty()
@@ -87,9 +90,10 @@ impl AccessManagement<'_> {
         }
         drop(view);
 
-        let policy = self.access.policy();
+        let policy = self.access.newest_policy();
         details.left_behind =
             self.records.scan(move |view| left_behind::of_account(view, policy.rules(), &account)).await?;
+        details.can_release = is_removed && !is_in_file && details.left_behind.is_empty();
         Ok(details)
     }
 

@@ -39,8 +39,9 @@ impl Page<'_> {
         let needs_confirmation = matches!(action.as_str(), "reset" | "remove") && !self.is_ticked("confirmed");
         if needs_confirmation {
             self.ask(ListUsers::default()).await?;
+            let to_remove = if action == "remove" { Some(self.account_details(&name).await?) } else { None };
             return self
-                .show_section(Section::Users, None, move |page| page.confirm_user_change(&name, action == "remove"))
+                .show_section(Section::Users, None, move |page| page.confirm_user_change(&name, to_remove.as_ref()))
                 .await;
         }
 

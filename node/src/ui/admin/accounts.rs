@@ -1,4 +1,4 @@
-//! The accounts of people, what each has left behind, and the form that blocks one.
+//! The accounts of people, what each has left behind, and the forms that offboard one.
 
 use super::AdminPage;
 use crate::ui::{
@@ -57,7 +57,6 @@ impl AdminPage<'_> {
 
     pub(crate) fn account(&self, details: &Details) -> Markup {
         let account = &details.account;
-        let unblock = html! { button.btn name="action" value="unblock" { "Unblock" } };
         let content = html! {
             div.two[self.edits] {
                 div.stack {
@@ -71,14 +70,50 @@ impl AdminPage<'_> {
                     (left_behind(self.frame, details))
                 }
                 div.stack {
-                    @if account.blocked.is_none() || details.secrets.iter().any(|secret| !secret.expired) {
-                        (self.block_form(Some(account)))
-                    }
-                    @if account.blocked.is_some() { (self.form("buttons", &[("account", key(account))], &unblock)) }
+                    @if account.blocked.is_none() { (self.block_form(Some(account))) } @else { (self.forms_after_block(details)) }
                 }
             }
         };
         self.write(&name(account), "Blocking an account immediately revokes all its logins and tokens.", &content)
+    }
+
+    /// The remaining steps for a blocked account or a removed user.
+    fn forms_after_block(&self, details: &Details) -> Markup {
+        let (account, name) = (("account", key(&details.account)), name(&details.account));
+        let revocation = html! {
+            h2 { "Robot secrets" }
+            div.text {
+                p { "The robot secrets issued to this account can still pull until they are revoked." }
+                (confirmation::button(
+                    "Revoke secrets",
+                    &format!("Revoke the robot secrets issued to {name}?"),
+                    "Jobs that use these secrets will fail until they are given new ones.",
+                ))
+            }
+        };
+        let release = html! {
+            h2 { "Removed user" }
+            div.text {
+                p { "The name stays blocked until you release it, so that a new user inherits nothing." }
+                @if details.can_release {
+                    (confirmation::button("Release name", &format!("Release the name {name}?"), "It can then be given to a new user."))
+                } @else {
+                    p { "To release it, first remove everything that this page lists." }
+                }
+            }
+        };
+        let unblock = html! { button.btn name="action" value="unblock" { "Unblock" } };
+
+        html! {
+            @if details.secrets.iter().any(|secret| !secret.expired) {
+                (self.form("card", &[("action", "block"), account, ("ends_secrets", "yes")], &revocation))
+            }
+            @if details.is_removed {
+                (self.form("card", &[("action", "release"), account], &release))
+            } @else {
+                (self.form("buttons", &[account], &unblock))
+            }
+        }
     }
 
     /// Without an account, it asks for a name: somebody of the directory may never have logged in.
@@ -106,7 +141,7 @@ impl AdminPage<'_> {
     }
 }
 
-fn left_behind(frame: &Frame, details: &Details) -> Markup {
+pub(super) fn left_behind(frame: &Frame, details: &Details) -> Markup {
     html! {
         section.card { h2 { "Robot secrets issued to this account" } ul.plain {
             @for secret in &details.secrets { li {
@@ -117,7 +152,13 @@ fn left_behind(frame: &Frame, details: &Details) -> Markup {
                         @if let Some(end) = secret.expires.filter(|_| !secret.expired) { "; expires in " (until(end)) }
                     }
                 }
-                @if secret.expired { span.tag { "inactive" } } @else { span.tag.warn { "active" } }
+                @if secret.expired {
+                    span.tag { "inactive" }
+                } @else if details.account.blocked.is_some() {
+                    span.tag.warn { "pull only" }
+                } @else {
+                    span.tag.warn { "active" }
+                }
             } }
             @if details.secrets.is_empty() { li.soft { "No robot secrets." } }
         } }

@@ -1,6 +1,6 @@
 //! The local users, and the forms that add and change them.
 
-use super::{AdminPage, Section};
+use super::{AdminPage, Section, accounts::left_behind};
 use crate::ui::{
     confirmation,
     frame::command,
@@ -8,7 +8,10 @@ use crate::ui::{
     words::{ago, count},
 };
 use flotilla_client::text::visible;
-use flotilla_proto::admin::users::{User, UserCredentials};
+use flotilla_proto::admin::{
+    accounts::Details,
+    users::{User, UserCredentials},
+};
 use maud::{Markup, html};
 
 const ROWS_MAX: usize = 200;
@@ -84,8 +87,9 @@ impl AdminPage<'_> {
         self.form("card", &[("action", "add")], &fields)
     }
 
-    /// Asks before a user is removed, or else before their password is reset.
-    pub(crate) fn confirm_user_change(&self, name: &str, is_removal: bool) -> Markup {
+    /// Asks before the account `to_remove` is removed, or without one before the user's password is reset.
+    pub(crate) fn confirm_user_change(&self, name: &str, to_remove: Option<&Details>) -> Markup {
+        let is_removal = to_remove.is_some();
         let (action, button) = if is_removal { ("remove", "Remove") } else { ("reset", "Reset password") };
         let fields = html! {
             @if is_removal {
@@ -102,7 +106,8 @@ impl AdminPage<'_> {
             (confirmation::buttons(&self.link(&[]), button))
         };
         let form = self.form("card question", &[("action", action), ("name", name), ("confirmed", "yes")], &fields);
-        self.write(TITLE, ABOUT, &form)
+        let content = html! { (form) @if let Some(details) = to_remove { (left_behind(self.frame, details)) } };
+        self.write(TITLE, ABOUT, &content)
     }
 
     pub(crate) fn initial_password(&self, credentials: &UserCredentials) -> Markup {

@@ -57,6 +57,7 @@ const ROWS: &str = r#"
 - [Work::Namespaces, POST /ui/-/namespaces, namespace=pay, admin]
 - [Work::Admin, POST /ui/-/admin/accounts, action=block&account=none, admin]
 - [Work::Admin, POST /ui/-/admin/accounts, action=unblock&account=none, admin]
+- [Work::Admin, POST /ui/-/admin/accounts, action=release&account=none, admin]
 - [Work::Admin, POST /ui/-/admin/users, action=add&name=, admin]
 - [Work::Admin, POST /ui/-/admin/users, action=reset&name=none&confirmed=yes, admin]
 - [Work::Admin, POST /ui/-/admin/users, action=remove&name=none&confirmed=yes, admin]

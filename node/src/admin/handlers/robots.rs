@@ -19,7 +19,7 @@ impl Handler for ListRobots {
     const EFFECT: Effect<Self> = Effect::Reads;
 
     async fn run(self, context: &Context) -> Result<access::Robots> {
-        Ok(robots(context)?.list(&manager(context)?).await?)
+        Ok(robots(context)?.list(context.access(), &manager(context)?).await?)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Secrets that need an operator: those in use that end soon, or that have lost their rights. `left_behind` has those of leavers.
 
-use super::{Allowed, DAY_MS, Manager, Robots, receiver, time_left};
+use super::{Allowed, DAY_MS, Manager, Robots, has_ended, receiver, time_left};
 use crate::auth::{
     Access,
     lookup::leaver_name,
@@ -51,6 +51,25 @@ fn has_lost_all_rights(rules: &Rules, record: &wire::Robot) -> bool {
         given.any(|(own, _)| covers(&own, &entry.pattern) || covers(&entry.pattern, &own))
     };
     !Allowed::of(record).iter().filter(|entry| team.repositories.contains(&entry.pattern)).any(is_kept)
+}
+
+/// The reason why a robot cannot do what its list says. `users` are those of the password file.
+pub(super) fn lost_permissions(
+    view: &View,
+    rules: &Rules,
+    users: &BTreeSet<String>,
+    record: &wire::Robot,
+) -> Result<Option<String>, metadata::Error> {
+    if has_lost_all_rights(rules, record) {
+        let reason =
+            "its team has lost these permissions: restore them, or have a member of the new team rotate the secret";
+        return Ok(Some(reason.to_owned()));
+    }
+
+    let mono = view.mono()?;
+    let Some(secret) = record.secret.as_ref().filter(|secret| !has_ended(secret, mono)) else { return Ok(None) };
+    let explain = |name: String| format!("it can only pull, because {name} has lost their access: rotate the secret");
+    Ok(leaver(view, users, record, secret)?.map(explain))
 }
 
 /// True if the secret was ended by a restore, or because its receiver has left. An operator has to see that effect.

@@ -102,6 +102,12 @@ impl Stage {
         robots.expiring(&self.manager(name).await).await.unwrap().join("\n")
     }
 
+    async fn lost_permissions(&self) -> String {
+        let access = &self.cluster.access;
+        let list = access.robots().unwrap().list(access, &Manager::of_operator()).await.unwrap();
+        list.robots.into_iter().filter_map(|robot| robot.lost_permissions).collect()
+    }
+
     async fn problems(&self) -> String {
         let robots = self.cluster.access.robots().unwrap();
         robots.record_uses().await.unwrap();
@@ -162,7 +168,9 @@ async fn a_robot_has_no_more_than_its_team_has_now() {
 
     assert!(stage.change_policy(&TEAMS.replace("team-", "crew-")).await.contains("robot:pay/ci loses"));
     assert_eq!(stage.reach(&robot).await, "base");
+    assert!(stage.lost_permissions().await.contains("its team has lost"));
     let robot = credentials(stage.rotate(&user("cy"), "ci").await);
+    assert_eq!(stage.lost_permissions().await, "");
     assert_eq!(stage.reach(&robot).await, "base pay shared");
     stage.apply(&TEAMS.replace("team-", "crew-").replace("[ann, cy]", "[]")).await;
     assert_eq!(stage.reach(&robot).await, "base");

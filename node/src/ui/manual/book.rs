@@ -1,5 +1,6 @@
 //! The pages of the manual as HTML, its table of contents, and its search.
 
+use super::quotes::{Quote, Words};
 use comrak::{
     Anchorizer, Arena, Options,
     nodes::{AstNode, NodeValue},
@@ -9,9 +10,13 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 /// The table of contents, in the format of mdBook.
 const SUMMARY: &str = "SUMMARY.md";
+/// The page that comes first for an error message that it quotes.
+const TROUBLESHOOTING: &str = "troubleshooting.md";
 const HITS_MAX: usize = 30;
-/// Further words of a query are ignored.
-const WORDS_MAX: usize = 12;
+/// The rest of a query is ignored.
+const QUERY_BYTES_MAX: usize = 2_048;
+/// Further words of a query are not searched as keywords.
+const WORDS_MAX: usize = 32;
 const EXCERPT_BYTES: usize = 240;
 /// Part of an excerpt that comes before the match.
 const LEAD_BYTES: usize = 60;
@@ -48,6 +53,16 @@ struct Section {
     text: String,
     /// Only ASCII letters are folded, so that a position in it is also one in `text`.
     lowercase_text: String,
+    quotes: Vec<Quote>,
+}
+
+/// A section that a search has found.
+struct Match<'a> {
+    name: &'a str,
+    page: &'a RenderedPage,
+    section: &'a Section,
+    /// Its longest quote that the query contains.
+    quote: Option<&'a Quote>,
 }
 
 pub(super) struct Hit<'a> {
@@ -78,44 +93,68 @@ impl Book {
         self.pages.get(name)
     }
 
-    /// The sections that contain all words of the query, best first.
+    /// The sections that quote a part of the query or contain all of its words, best first.
     pub(super) fn search(&self, query: &str) -> Vec<Hit<'_>> {
-        let query = query.to_ascii_lowercase();
+        let query = query[..query.floor_char_boundary(QUERY_BYTES_MAX)].to_ascii_lowercase();
         let words: Vec<&str> = query.split_whitespace().take(WORDS_MAX).collect();
         let phrase = words.join(" ");
 
+        let mut found = self.matches(&words, &Words::of(&query));
+        found.sort_by_cached_key(|found| {
+            let quote_rank = found.quote.map(|quote| (found.name == TROUBLESHOOTING, quote.text.len()));
+            let heading = found.section.heading.to_ascii_lowercase();
+            let words_in_heading = words.iter().filter(|word| heading.contains(*word)).count();
+            Reverse((quote_rank, found.section.lowercase_text.contains(&phrase), words_in_heading))
+        });
+
+        let hits = found.into_iter().take(HITS_MAX).map(|Match { name, page, section, quote }| {
+            let start = match quote {
+                // In a table of messages, the text before a quote is the remedy for another message.
+                Some(quote) => section.text.find(&quote.text).unwrap_or(0),
+                None => section.position(&phrase, &words).saturating_sub(LEAD_BYTES),
+            };
+            Hit {
+                page: name,
+                page_title: &page.title,
+                heading: &section.heading,
+                anchor: &section.anchor,
+                excerpt: section.excerpt(start),
+            }
+        });
+        hits.collect()
+    }
+
+    /// Reads the query both as keywords and as a pasted message.
+    fn matches(&self, keywords: &[&str], message: &Words) -> Vec<Match<'_>> {
+        let has_keywords = |section: &Section| keywords.iter().all(|word| section.lowercase_text.contains(word));
+        let pages = || self.pages.iter().filter(|(name, _)| *name != SUMMARY);
+        let is_keyword_search = pages().any(|(_, page)| page.sections.iter().any(has_keywords));
+
         let mut found = Vec::new();
-        for (name, page) in self.pages.iter().filter(|(name, _)| *name != SUMMARY) {
+        for (name, page) in pages() {
+            // Keywords are often settings or titles, and must not lead to every page that mentions one of them.
+            let counts = |quote: &Quote| !is_keyword_search || name == TROUBLESHOOTING && quote.is_sentence();
             for section in &page.sections {
-                if words.iter().all(|word| section.lowercase_text.contains(word)) {
-                    found.push((name, page, section));
+                let quoted = section.quotes.iter().filter(|quote| counts(quote) && quote.is_in(message));
+                let quote = quoted.max_by_key(|quote| quote.text.len());
+                if quote.is_some() || is_keyword_search && has_keywords(section) {
+                    found.push(Match { name, page, section, quote });
                 }
             }
         }
-
-        found.sort_by_cached_key(|(_, _, section)| {
-            let heading = section.heading.to_ascii_lowercase();
-            let words_in_heading = words.iter().filter(|word| heading.contains(*word)).count();
-            Reverse((section.lowercase_text.contains(&phrase), words_in_heading))
-        });
-        let hits = found.into_iter().take(HITS_MAX).map(|(name, page, section)| Hit {
-            page: name,
-            page_title: &page.title,
-            heading: &section.heading,
-            anchor: &section.anchor,
-            excerpt: section.excerpt(&phrase, words.first().copied().unwrap_or_default()),
-        });
-        hits.collect()
+        found
     }
 }
 
 impl Section {
-    /// The text around the phrase, or else around its first word.
-    fn excerpt(&self, phrase: &str, first_word: &str) -> String {
-        let position = self.lowercase_text.find(phrase).or_else(|| self.lowercase_text.find(first_word)).unwrap_or(0);
+    /// The position of the phrase, or else of its first word.
+    fn position(&self, phrase: &str, words: &[&str]) -> usize {
+        self.lowercase_text.find(phrase).or_else(|| self.lowercase_text.find(*words.first()?)).unwrap_or(0)
+    }
 
+    fn excerpt(&self, start: usize) -> String {
         // The text starts with the heading, which the hit already shows.
-        let start = self.text.floor_char_boundary(position.saturating_sub(LEAD_BYTES).max(self.heading.len()));
+        let start = self.text.floor_char_boundary(start.max(self.heading.len()));
         let end = self.text.floor_char_boundary(start + EXCERPT_BYTES);
         let before = if start > self.heading.len() { "…" } else { "" };
         let after = if end < self.text.len() { "…" } else { "" };
@@ -152,10 +191,16 @@ fn sections<'a>(root: &'a AstNode<'a>) -> Vec<Section> {
         let text = plain_text(block);
         if matches!(block.data.borrow().value, NodeValue::Heading(_)) {
             let anchor = anchorizer.anchorize(&text);
-            sections.push(Section { heading: text.clone(), anchor, text, lowercase_text: String::new() });
+            let quotes = Quote::new(&text).into_iter().collect();
+            sections.push(Section { heading: text.clone(), anchor, text, lowercase_text: String::new(), quotes });
         } else if let Some(section) = sections.last_mut() {
             section.text.push(' ');
             section.text.push_str(&text);
+            for node in block.descendants() {
+                if let NodeValue::Code(code) = &node.data.borrow().value {
+                    section.quotes.extend(Quote::new(&code.literal));
+                }
+            }
         }
     }
 
@@ -197,6 +242,7 @@ fn contents(summary: &str) -> Vec<Chapter> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::{fs, path::Path};
 
     #[test]
     fn a_search_finds_sections_with_all_words_and_prefers_headings() {
@@ -209,5 +255,66 @@ mod tests {
         assert_eq!(hits[0].excerpt, "Check the secret.");
         assert!(book.pages["a.md"].html.contains("id=\"imagepullbackoff-on-a-pod\""));
         assert!(book.search("pod quorum").is_empty());
+    }
+
+    /// Messages as clients print them, each with the section that explains it.
+    const PASTED: [(&str, &str); 13] = [
+        ("denied: the tag pay/fraud:1.0.0 is immutable and cannot be moved or deleted", "push-and-delete-errors"),
+        (
+            r#"Get "https://127.0.0.1:5610/v2/": http: server gave HTTP response to HTTPS client"#,
+            "http-server-gave-http-response-to-https-client",
+        ),
+        (
+            r#"Get "https://hub.acme.test/v2/": tls: failed to verify certificate: x509: certificate signed by unknown authority"#,
+            "x509-certificate-signed-by-unknown-authority",
+        ),
+        (r#"Back-off pulling image "hub.acme.test/pay/api:v7": ErrImagePull"#, "imagepullbackoff"),
+        ("api-6d4f9c7b5-x2k8q 0/1 ImagePullBackOff 0 4m", "imagepullbackoff"),
+        ("manifest for hub.acme.test/pay/api:v7 not found: manifest unknown", "manifest-unknown"),
+        ("PATCH https://hub.acme.test/v2/pay/api/blobs/uploads/7f3a: blob upload unknown", "blob-upload-unknown"),
+        ("PUT https://hub.acme.test/v2/pay/api/manifests/v7: MANIFEST_BLOB_UNKNOWN", "unknown-blob"),
+        ("hub.acme.test: unexpected HTTP status: 413 Request Entity Too Large", "413-request-entity-too-large"),
+        ("toomanyrequests: hub.acme.test/pay/api", "429-toomanyrequests"),
+        (
+            "hub.acme.test: received unexpected HTTP status: 504 Gateway Time-out",
+            "502-bad-gateway-503-service-unavailable-and-504-gateway-timeout",
+        ),
+        ("5f70bf18a086: Retrying in 14 seconds", "pushes-keep-retrying"),
+        ("write /var/lib/docker/tmp/GetImageBlob42: no space left on device", "no-space-left-on-device"),
+    ];
+
+    #[test]
+    fn a_pasted_error_message_finds_troubleshooting_first() {
+        // Read at run time, so that a change to the manual does not rebuild the tests.
+        let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+        let mut pages = BTreeMap::new();
+        for entry in fs::read_dir(&docs).unwrap() {
+            let name = entry.unwrap().file_name().into_string().unwrap();
+            if name.ends_with(".md") {
+                let page = render(&fs::read_to_string(docs.join(&name)).unwrap());
+                pages.insert(name, page);
+            }
+        }
+        let book = Book { contents: Vec::new(), pages };
+
+        for (message, anchor) in PASTED {
+            let first = book.search(message).first().map(|hit| (hit.page, hit.anchor));
+            assert_eq!(first, Some((TROUBLESHOOTING, anchor)), "{message}");
+        }
+
+        let page = fs::read_to_string(docs.join(TROUBLESHOOTING)).unwrap();
+        let first_cells = page.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next());
+        let quoted: Vec<&str> = first_cells.filter_map(|cell| cell.split('`').nth(1)).collect();
+        assert!(quoted.len() > 60);
+        for quote in quoted {
+            let message =
+                format!("Head \"https://10.1.2.3:8443/v2/\": {} (acme/shop)", quote.replace('…', "kim/app:7"));
+            let hits = book.search(&message);
+            assert_eq!(hits.first().map(|hit| hit.page), Some(TROUBLESHOOTING), "{message}");
+            assert!(hits[0].excerpt.contains(quote) || hits[0].heading.contains(quote), "{message}");
+        }
+
+        // Troubleshooting also has a section with this title.
+        assert_ne!(book.search("second store")[0].page, TROUBLESHOOTING);
     }
 }

@@ -2,10 +2,12 @@
 //! Every file in `docs` is public.
 //!
 //! Pages keep the names of their Markdown files. So their relative links work unchanged, and a message that says `docs/gc.md`
-//! means `/ui/docs/gc.md`. `book` renders and searches the pages, and `links` leads to them from the rest of the web UI.
+//! means `/ui/docs/gc.md`. `book` renders and searches the pages, `quotes` recognizes pasted error messages, and `links`
+//! leads to the pages from the rest of the web UI.
 
 mod book;
 mod links;
+mod quotes;
 
 pub(super) use links::{help_link, with_links};
 

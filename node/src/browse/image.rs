@@ -146,9 +146,15 @@ fn describe(
     let mut attached = attached_to(view, id, &digest)?;
     if let Some((child, _)) = &child {
         attached.extend(attached_to(view, id, child)?);
-        let listed = top.manifests.items.iter().filter(|listed| listed.attests() == Some(&child.to_string()));
-        attached
-            .extend(listed.filter_map(|listed| Some(("application/vnd.in-toto+json".to_owned(), listed.digest()?))));
+        let child = child.to_string();
+        for entry in &top.manifests.items {
+            let Some((artifact, digest)) = entry.listed_artifact().zip(entry.digest()) else { continue };
+            // BuildKit may also push its attestation as a referrer.
+            let is_known = attached.iter().any(|(_, known)| *known == digest);
+            if artifact.subject == child && !is_known {
+                attached.push((artifact.artifact_type.to_owned(), digest));
+            }
+        }
     }
     let attached =
         attached.iter().take(NAMED_MAX).map(|(kind, digest)| attached::describe(&mut manifests, kind, *digest));

@@ -3,7 +3,7 @@
 use super::{
     Browser, Error, NAMED_MAX, Selection,
     attached::{self, belongs_to_image},
-    documents::Manifests,
+    documents::{Descriptor, Manifests},
     last_pull,
     names::Names,
     repository,
@@ -17,7 +17,7 @@ use flotilla_metadata::{
 };
 use flotilla_proto::{
     browse::{self, Images, Namespace, Order, Repositories, Stamp, Summary, Time, Totals, Trash, Trashed},
-    oci::{Digest, RepositoryName},
+    oci::{Digest, RepositoryName, content::Kind},
 };
 use futures_util::future::try_join_all;
 use std::collections::{BTreeSet, HashMap, hash_map::Entry};
@@ -292,6 +292,12 @@ fn summarize(
     let Some(manifest) = manifests.read(Some(digest))? else { return Ok((summary, None)) };
     manifest.kind().clone_into(&mut summary.kind);
     summary.client = manifest.client();
+
+    let listed = manifest.manifests.items.iter().filter_map(Descriptor::listed_artifact);
+    summary.attached.extend(listed.map(|artifact| Kind::of_type(artifact.artifact_type).as_str().to_owned()));
+    summary.attached.sort_unstable();
+    summary.attached.dedup();
+
     summary.platforms =
         manifest.platforms().filter_map(|child| child.platform.as_ref()?.name()).take(NAMED_MAX).collect();
     summary.size = match summary.platforms.is_empty() {

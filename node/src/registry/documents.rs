@@ -135,6 +135,9 @@ pub(crate) struct Annotations {
     /// BuildKit lists provenance and SBOM beside the platforms, with this annotation.
     #[serde(rename = "vnd.docker.reference.digest")]
     attests: Option<Text>,
+    /// A SOCI index is listed with the platform of its image, and with this annotation.
+    #[serde(rename = "com.amazon.soci.image-manifest-digest")]
+    soci_image: Option<Text>,
 }
 
 #[derive(Default, Deserialize)]
@@ -143,6 +146,16 @@ pub(crate) struct Platform {
     os: Text,
     architecture: Text,
     variant: Text,
+    /// A Windows image runs only on a matching version.
+    #[serde(rename = "os.version")]
+    os_version: Text,
+}
+
+/// An entry of an index that is no platform itself, but belongs to one.
+pub(crate) struct ListedArtifact<'a> {
+    /// Digest of that platform.
+    pub(crate) subject: &'a str,
+    pub(crate) artifact_type: &'static str,
 }
 
 /// Config of an image, or of a Helm chart.
@@ -178,10 +191,15 @@ pub(crate) struct Step {
 }
 
 impl Platform {
-    /// For example `linux/arm/v7`.
+    /// For example `linux/arm/v7`, or `windows/amd64:10.0.20348.2700` as crane writes it.
     pub(crate) fn name(&self) -> Option<String> {
         let parts = [&self.os, &self.architecture, &self.variant].map(|part| part.0.as_str());
-        Some(cut(parts.join("/").trim_matches('/'), 24)).filter(|name| !name.is_empty())
+        let name = cut(parts.join("/").trim_matches('/'), 24);
+        match self.os_version.0.as_str() {
+            _ if name.is_empty() => None,
+            "" => Some(name),
+            version => Some(format!("{name}:{}", cut(version, 20))),
+        }
     }
 }
 
@@ -196,9 +214,14 @@ impl Descriptor {
         Some(&annotations.model_path.as_ref().or(annotations.title.as_ref())?.0)
     }
 
-    /// Digest of the image that this manifest of an index describes.
-    pub(crate) fn attests(&self) -> Option<&str> {
-        Some(&self.annotations.as_ref()?.attests.as_ref()?.0)
+    /// `None` unless this entry of an index is an attestation or a SOCI index.
+    pub(crate) fn listed_artifact(&self) -> Option<ListedArtifact<'_>> {
+        let annotations = self.annotations.as_ref()?;
+        let (subject, artifact_type) = match &annotations.attests {
+            Some(subject) => (subject, "application/vnd.in-toto+json"),
+            None => (annotations.soci_image.as_ref()?, "application/vnd.amazon.soci.index.v2+json"),
+        };
+        Some(ListedArtifact { subject: &subject.0, artifact_type })
     }
 }
 
@@ -245,7 +268,7 @@ impl Manifest {
 
     /// Manifests of an index that clients run.
     pub(crate) fn platforms(&self) -> impl Iterator<Item = &Descriptor> {
-        self.manifests.items.iter().filter(|child| child.attests().is_none() && child.platform.is_some())
+        self.manifests.items.iter().filter(|child| child.listed_artifact().is_none() && child.platform.is_some())
     }
 
     /// Its layers. An index without platforms, like a build cache, has other parts instead.

@@ -7,8 +7,10 @@ pub use runnable::{Probe, Runnability, diff_ids};
 use serde::Deserialize;
 
 /// Words in media types and artifact types, with the content that they stand for. The first match wins.
-const WORDS: [(Kind, &[&str]); 8] = [
+const WORDS: [(Kind, &[&str]); 10] = [
     (Kind::Model, &["vnd.ollama.", "vnd.docker.ai.", "vnd.cncf.model."]),
+    (Kind::SociIndex, &["vnd.amazon.soci.index."]),
+    (Kind::Attestation, &["vnd.docker.attestation."]),
     (Kind::Image, &["vnd.oci.image.", "vnd.docker."]),
     (Kind::Chart, &["helm"]),
     (Kind::BuildCache, &["buildkit.cache"]),
@@ -39,6 +41,8 @@ pub enum Kind {
     Provenance,
     /// Any other statement about an image.
     Attestation,
+    /// The tables with which the SOCI snapshotter loads the layers of an image lazily.
+    SociIndex,
     /// Anything else.
     #[default]
     Other,
@@ -113,6 +117,7 @@ impl Kind {
             Self::Sbom => "SBOM",
             Self::Provenance => "provenance",
             Self::Attestation => "attestation",
+            Self::SociIndex => "SOCI index",
             Self::Other => "artifact",
         }
     }
@@ -150,6 +155,7 @@ mod tests {
             (CONFIG, &["application/vnd.in-toto+json", "text/spdx"], Kind::Attestation),
             ("application/vnd.cncf.helm.config.v1+json", &[LAYER], Kind::Chart),
             (CACHE, &[LAYER], Kind::BuildCache),
+            ("application/vnd.amazon.soci.index.v2+json", &["application/octet-stream"], Kind::SociIndex),
             ("application/vnd.oci.empty.v1+json", &[LAYER], Kind::Other),
         ] {
             let body = json!({"config": {"mediaType": config}, "layers": parts(layers)});

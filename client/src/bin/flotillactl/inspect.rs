@@ -34,9 +34,10 @@ pub(crate) async fn run(node: &Node, Arguments { image, platform }: Arguments) -
     let mut found = asked.ask(Inspect { image: image.to_string(), platform: None }).await?;
     if let Some(name) = platform {
         let all = || found.platforms.iter();
-        let chosen = all()
-            .find(|known| known.name == name)
-            .or_else(|| all().find(|known| known.name.starts_with(&format!("{name}/"))));
+        // The name may leave out the variant, or all or the end of the OS version.
+        let is_continued =
+            |known: &str| known.strip_prefix(name.as_str()).is_some_and(|rest| rest.starts_with(['/', ':', '.']));
+        let chosen = all().find(|known| known.name == name).or_else(|| all().find(|known| is_continued(&known.name)));
         let names = all().map(|known| known.name.as_str()).collect::<Vec<_>>().join(", ");
         let chosen = chosen.with_context(|| format!("{image} has no platform {name}; it has: {names}"))?;
         found = asked.ask(Inspect { image: image.to_string(), platform: Some(chosen.digest.clone()) }).await?;

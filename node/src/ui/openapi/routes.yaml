@@ -322,7 +322,7 @@ components:
   schemas:
     Order: {type: string, enum: [pushed, name, version, size, pulled], default: pushed, description: 'Sort order. Falls back to name for version, size and pulled with more than 10,000 items.'}
     Next: {type: [string, 'null'], description: Cursor of the next page; null on the last one. A short page need not be the last.}
-    Kind: {type: string, enum: [image, chart, build cache, model, SBOM, provenance, attestation, signature, artifact, unknown]}
+    Kind: {type: string, enum: [image, chart, build cache, model, SBOM, provenance, attestation, signature, SOCI index, artifact, unknown]}
     Errors:
       description: Errors, in the same format as /v2/.
       type: object
@@ -941,7 +941,9 @@ components:
         created: {type: string, format: date-time}
         created_by: {type: [string, 'null'], description: 'Null for an operator.'}
         expires: {type: [string, 'null'], format: date-time}
+        secret_id: {type: string, description: 'Changes with each new secret.'}
         expired: {type: boolean}
+        lost_permissions: {type: string, description: 'Reason why the robot account does not have the permissions in `allow`. Set only in a list.'}
         former_expires: {type: [string, 'null'], format: date-time, description: 'Expiry of the previous secret, while it is still valid.'}
         last_used: {type: [string, 'null'], format: date}
         has_harbor_secret: {type: boolean, description: 'Set if its secret was imported from Harbor and has not been rotated since.'}

@@ -1,7 +1,10 @@
 //! The manual at `/ui/docs/`.
 
-use super::{Site, browser::flaws_of, page, until_page_has};
-use flotilla_tests::browser::{Browser, ENTER, Habit};
+use super::{LIMIT, Site, browser::flaws_of, page, until_page_has};
+use flotilla_tests::{
+    browser::{Browser, ENTER, Habit},
+    wait_for,
+};
 
 const SUMMARY: &str = include_str!("../../../docs/SUMMARY.md");
 
@@ -14,17 +17,23 @@ async fn the_manual_is_served_without_a_login_and_without_a_quorum() {
     let mut site = Site::of(3).await;
     site.image("docs/website", "v1", "amd64", 1).await;
     let cookie = site.sign_in("ann").await;
-    let client = &site.cluster.nodes[0].client();
+    let leader = site.cluster.leader().await;
+    let client = &site.cluster.nodes[leader].client();
 
     // A namespace with the same name stays reachable.
     let repository = until_page_has(client, &cookie, "docs/website", "v1").await;
     assert!(repository.contains("href=\"/ui/-/repositories/docs\""), "{repository}");
     assert!(page(client, &cookie, "-/repositories/docs").await.1.contains("/ui/docs/website"));
 
-    site.cluster.nodes[1].kill();
-    site.cluster.nodes[2].kill();
+    site.cluster.nodes[(leader + 1) % 3].kill();
+    site.cluster.nodes[(leader + 2) % 3].kill();
     let cluster = until_page_has(client, &cookie, "-/cluster", "href=\"/ui/docs/runbooks/README.md").await;
     assert!(!cluster.contains("<!--"), "{cluster}");
+    wait_for("a page without a leader", LIMIT, || async {
+        let html = page(client, &cookie, "-/cluster").await.1;
+        (html.contains("Quorum is lost") && !html.contains(">leader<")).then_some(())
+    })
+    .await;
 
     for name in all_pages().chain([""]) {
         let (status, html) = page(client, "", &format!("docs/{name}")).await;
@@ -32,7 +41,7 @@ async fn the_manual_is_served_without_a_login_and_without_a_quorum() {
     }
     assert_eq!(page(client, "", "docs/topology.svg").await.0, 200);
 
-    let (_, found) = page(client, "", "docs/?q=imagepullbackoff+%3Cb%3E").await;
+    let (_, found) = page(client, "", "docs/?q=xyzzy+%3Cb%3E").await;
     assert!(found.contains("No section") && !found.contains("<b>"), "{found}");
     let (_, found) = page(client, "", "docs/?q=imagepullbackoff").await;
     assert!(found.contains("/ui/docs/troubleshooting.md#imagepullbackoff"), "{found}");

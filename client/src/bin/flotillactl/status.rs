@@ -70,7 +70,8 @@ fn status(status: &Status, broken_images: &[String]) -> anyhow::Result<()> {
     let leader = status.leader.map_or_else(|| "unknown".to_owned(), |id| format!("node {id}"));
     let id = status.node_id.map_or_else(|| "without ID".to_owned(), |id| id.to_string());
     let cluster = status.cluster_id.as_deref().unwrap_or("none yet");
-    line(&format!("node {id} ({}) · {} · {}", status.name, status.role, status.readiness))?;
+    let role = if status.role == "leader" && status.leader.is_none() { "former leader" } else { status.role.as_str() };
+    line(&format!("node {id} ({}) · {role} · {}", status.name, status.readiness))?;
     line(&format!(
         "cluster {cluster} · leader {leader} · term {} · feature level {}",
         status.term, status.feature_level

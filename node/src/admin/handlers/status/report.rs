@@ -12,7 +12,7 @@ use crate::{
 use flotilla_base::{lifecycle::Readiness, problems::kinds};
 use flotilla_metadata::MetadataStore as _;
 use flotilla_proto::{
-    admin::{LastDrill, Member, Problem, Severity, StateHash, Status},
+    admin::{LastDrill, Member, Problem, Remedy, Severity, StateHash, Status},
     wire::{cluster::CompareResponse, metadata::GcMode},
 };
 use flotilla_raft::{self as raft, RaftStore};
@@ -87,6 +87,16 @@ fn assemble(
     let differences = settings::compare(&settings.collect::<Vec<_>>());
     forget_former_leaders(&mut answers);
     let drills = last_drills(&answers);
+
+    // In Raft, a leader keeps its role until it hears of a successor, although it cannot commit anything without a quorum.
+    let obstacle = store.obstacle_with_remedies();
+    let has_lost_quorum = obstacle.as_ref().is_some_and(|obstacle| obstacle.remedies.contains(&Remedy::Recover));
+    if has_lost_quorum {
+        for (_, answer) in answers.values_mut().filter(|(_, answer)| answer.role == "leader") {
+            answer.role.clear();
+        }
+    }
+
     let members = raft.nodes.into_iter().map(|node| {
         let answer = answers.remove(&node.id);
         member(store.measured(node.id), node, answer, committed)
@@ -98,7 +108,7 @@ fn assemble(
         disk_id: raft.disk_id.to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         role: raft.role.to_owned(),
-        leader: raft.leader,
+        leader: raft.leader.filter(|_| !has_lost_quorum),
         term: raft.term,
         last_log: raft.last_log_index,
         committed: raft.committed_index,
@@ -138,7 +148,7 @@ fn assemble(
              If it lists none, wait for garbage collection to remove the blobs, or run `flotillactl gc purge`"
         )
     });
-    status.problems = advice::problems(&status, store.obstacle_with_remedies(), reports, store.dead_after(), disk_free);
+    status.problems = advice::problems(&status, obstacle, reports, store.dead_after(), disk_free);
     status.problems.extend(differences.problems);
     status.problems.extend(kinds::BLOBS.each(suspects));
     status

@@ -1,6 +1,6 @@
 //! The parts of the policy that every caller may know: its own groups and rights, and the contacts that it can ask.
 
-use super::{Caller, Policy, Right, Role, rules::Reason};
+use super::{Caller, Policy, Right, Role, pattern::matches, rules::Reason};
 use flotilla_proto::{
     admin::{
         namespaces::namespace_of,
@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of entries in the list of rights.
 const ENTRIES_MAX: usize = 1_000;
+const EXAMPLES_MAX: usize = 20;
 const RIGHTS: [Right; 7] =
     [Right::Pull, Right::Push, Right::Delete, Right::Manage, Right::Own, Right::Scan, Right::Report];
 
@@ -68,6 +69,21 @@ impl Policy {
             access.rights.push(entry);
         }
         access
+    }
+
+    /// Examples of repositories in a folder that match the caller's push rules, with `word` in place of each wildcard. Those
+    /// that a rule names exactly come last, because they are probably in use.
+    pub(crate) fn push_examples(&self, caller: &Caller, folder: &str, word: &str) -> Vec<RepositoryName> {
+        let patterns = self.patterns(caller, Right::Push);
+        let (with_wildcards, exact): (Vec<&String>, Vec<&String>) =
+            patterns.iter().partition(|pattern| pattern.contains('*'));
+
+        let in_folder = format!("{folder}{word}");
+        let is_allowed = patterns.iter().any(|pattern| matches(pattern, &in_folder));
+        let of_rules =
+            with_wildcards.into_iter().chain(exact).map(|pattern| pattern.replace("**", "*").replace('*', word));
+        let names = is_allowed.then_some(in_folder).into_iter().chain(of_rules);
+        names.filter(|name| name.starts_with(folder)).filter_map(|name| name.parse().ok()).take(EXAMPLES_MAX).collect()
     }
 
     /// The patterns on which the caller has a right, each with its source in words.

@@ -40,6 +40,8 @@ pub(crate) struct Frame {
     pub settings_of: Option<String>,
     /// True if the reader can push to the repository of this page now.
     pub pushes: bool,
+    /// On a list of repositories, a name in its folder to which the reader can push.
+    pub push_example: Option<String>,
     /// True if the reader may list the untagged and deleted images of the repository of this page.
     pub sees_former_images: bool,
     /// True if `/api/v1` is on.

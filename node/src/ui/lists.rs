@@ -3,10 +3,11 @@
 use super::{
     Frame, findings,
     frame::{command, copy_button, label, quota_warning, suffix, tab},
-    trust,
+    logins, own_access, trust,
     words::{ago, by, count, number, pull, quota_size, short, size, until, usage_size},
 };
 use crate::browse::Selection;
+use flotilla_client::words::shell_word;
 use flotilla_proto::browse::{Client, Holders, Images, Marks, Order, Place, Repositories, Repository, Summary, Trash};
 use maud::{Markup, html};
 
@@ -14,6 +15,9 @@ use maud::{Markup, html};
 const PLATFORMS_MAX: usize = 3;
 
 const TAG: &str = "Tag";
+
+/// Name of the image in the commands for a first push.
+pub(crate) const EXAMPLE_IMAGE: &str = "my-app";
 
 /// Links between the pages of one list.
 struct Pages<'a> {
@@ -103,6 +107,7 @@ pub(crate) fn repositories(frame: &Frame, folder: &str, selection: &Selection, l
             a.btn href=(frame.query(findings::PATH, &[("namespace", folder)])) { "View vulnerabilities" }
         } } }
         @if let Some(namespace) = &list.namespace { (quota_warning(namespace.used, namespace.quota)) }
+        @if selection.text.is_empty() { (push_commands(frame, list.repositories.is_empty())) }
         @if !list.folders.is_empty() {
             ul.chips aria-label="Folders" {
                 @for inner in &list.folders {
@@ -131,8 +136,14 @@ pub(crate) fn repositories(frame: &Frame, folder: &str, selection: &Selection, l
                 }
             } @else if selection.text.is_empty() {
                 div.text {
-                    p { "No repositories found that you have access to. Push an image to create one:" }
-                    (command(&format!("docker push {}/{folder}IMAGE", frame.host)))
+                    p { "No repositories found that you have access to." }
+                    @if frame.push_example.is_none() && frame.has_users {
+                        p { @if frame.user.is_some() {
+                            a href=(frame.path(own_access::PATH)) { "See your permissions" }
+                        } @else {
+                            a href=(frame.sign_in()) { "Sign in to push an image" }
+                        } }
+                    }
                 }
             } @else {
                 div.text {
@@ -143,6 +154,29 @@ pub(crate) fn repositories(frame: &Frame, folder: &str, selection: &Selection, l
         })) }
     };
     frame.page(title, &content)
+}
+
+/// The commands for a first push, if the reader can push.
+fn push_commands(frame: &Frame, is_open: bool) -> Markup {
+    let Some(repository) = &frame.push_example else { return html! {} };
+    let reference = format!("{}/{repository}:v1", frame.host);
+    let reference = shell_word(&reference);
+    html! {
+        details.card.push open[is_open] {
+            summary { "Push an image" }
+            div.text {
+                p { "Replace " code { (EXAMPLE_IMAGE) } " with the name of your image. The first push creates the repository." }
+                @if frame.has_logins {
+                    // A user of single sign-on has no password that a client could send.
+                    p { "First, " a href=(frame.path(logins::PATH)) { "generate a login command" } " and run it." }
+                } @else if frame.user.is_some() {
+                    (command(&format!("docker login {}", shell_word(&frame.host))))
+                }
+                (command(&format!("docker tag {EXAMPLE_IMAGE} {reference}")))
+                (command(&format!("docker push {reference}")))
+            }
+        }
+    }
 }
 
 /// In a registry without users, all is public, and a mark would say nothing.
@@ -213,7 +247,7 @@ pub(super) fn repository(
 pub(crate) fn tags(frame: &Frame, selection: &Selection, list: &Images) -> Markup {
     let pages = pages_of(frame, &list.repository.name, selection, list);
     let filter = html! {
-        form action=(frame.path(pages.page)) data-results="#rows" {
+        form action=(frame.path(pages.page)) data-results="main > .head, #rows" {
             input type="search" name="q" value=(selection.text) aria-label="Filter tags" placeholder="Tag or digest"
                 autocomplete="off";
             @if list.order != Order::Pushed { input type="hidden" name="order" value=(list.order.as_str()); }
@@ -221,19 +255,21 @@ pub(crate) fn tags(frame: &Frame, selection: &Selection, list: &Images) -> Marku
     };
     let columns = [(TAG, Order::Name), ("Size", Order::Size), ("Pushed", Order::Pushed), ("Last pull", Order::Pulled)]
         .map(|(text, order)| pages.column(text, order));
-    let latest = list.latest.map(|client| (client, ":latest".to_owned()));
+    // A filter may hide `latest`.
+    let latest = list.latest.filter(|_| selection.text.is_empty()).map(|client| (client, ":latest".to_owned()));
     let first = list.images.first().map(|first| (first.client, suffix(first.tag.as_deref(), &first.digest)));
     let pull = latest.or(first).map(|(client, suffix)| frame.pull(client, pages.page, &suffix));
     let all = list.place.as_ref().filter(|place| !place.more && selection.text.is_empty());
     let folded = all.map_or(0, |place| list.repository.tags.saturating_sub(place.total as u64));
     let content = html! {
-        (images(&pages, &filter, &columns, list))
         @if folded > 0 {
             p.bar.soft { span {
-                "Signatures and attestations are shown as badges on their images. They use "
-                a href=(frame.query(pages.page, &[("q", "sha256-")])) { (count(folded, "more tag")) } "."
+                "Not listed: "
+                a href=(frame.query(pages.page, &[("q", "sha256-")])) { (number(folded)) " of the " (count(list.repository.tags, "tag")) }
+                ". Tags that hold signatures or attestations are shown as badges on their images."
             } }
         }
+        (images(&pages, &filter, &columns, list))
     };
     repository(frame, &list.repository, pages.page, pull, &content)
 }
@@ -287,7 +323,7 @@ fn row(frame: &Frame, repository: &str, image: &Summary) -> Markup {
     html! {
         tr {
             @if frame.deletes {
-                td { input type="checkbox" name="reference" value=(suffix[1..]) aria-label={ "Select " (label) }; }
+                td { input type="checkbox" name="reference" value={ @if let Some(tag) = &image.tag { (tag) "@" } (image.digest) } aria-label={ "Select " (label) }; }
             }
             td.name {
                 a href={ (frame.path(repository)) (suffix) } { (label) }

@@ -76,6 +76,7 @@ async fn a_long_list_is_counted_goes_back_and_selects_all() {
     }
     browser.fill("main [type=search]", "pr-01").await;
     browser.see(".pages", "1–10 of 10").await;
+    browser.see(".copy", &format!("{name}:PR-01")).await;
     browser.press("[data-all]", "").await;
     browser.press("button", "Delete selected").await;
     browser.see("dialog", "Delete 10 images").await;

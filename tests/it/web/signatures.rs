@@ -57,7 +57,9 @@ async fn signatures_are_marks_at_their_image_and_go_and_come_back_with_it() {
     let cookie = site.sign_in("ann").await;
     let html = until_page_has(&client, &cookie, "app", "1–3 of 3").await;
     assert!(
-        !html.contains(".sig") && html.matches(">unverified signature<").count() == 2 && html.contains("3 more tags"),
+        !html.contains(".sig")
+            && html.matches(">unverified signature<").count() == 2
+            && html.contains("3 of the 6 tags"),
         "{html}"
     );
 

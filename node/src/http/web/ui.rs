@@ -19,7 +19,10 @@ use crate::{
         v2::endpoint::PathError,
     },
     registry,
-    ui::{Frame, admin::Section, assets, confirmation, forms, logins, manual, overview, own_access, password, robots},
+    ui::{
+        Frame, admin::Section, assets, confirmation, forms, lists::EXAMPLE_IMAGE, logins, manual, overview, own_access,
+        password, robots,
+    },
 };
 use flotilla_metadata::backup;
 use flotilla_proto::{
@@ -180,8 +183,12 @@ impl Visit<'_> {
             self.frame.namespace_contact = policy.contact_of(&caller, name).map(str::to_owned);
             self.check_deletes(&caller, name);
             self.frame.sees_former_images = call.former_images_grant(&caller, name).is_ok();
-            let is_writable = |grant| call.http_server.registry().check_write(&grant).is_ok();
-            self.frame.pushes = call.grant::<Push>(&caller, name).is_ok_and(is_writable) && self.frame.stale.is_none();
+            self.frame.pushes = self.may_push(&caller, name) && self.frame.stale.is_none();
+        }
+        if let Target::Read(Read::Repositories(folder)) = &target {
+            let examples = policy.push_examples(&caller, folder, EXAMPLE_IMAGE);
+            self.frame.push_example =
+                examples.iter().find(|name| self.may_push(&caller, name)).map(ToString::to_string);
         }
 
         if let Some(question) = form.get(confirmation::FIELD).filter(|_| self.is_post) {
@@ -238,6 +245,11 @@ impl Visit<'_> {
             Work::Rollback(name) => page.rollback(name.as_str()).await,
             Work::Chart(name, digest) => page.chart(name.as_str(), digest).await,
         }
+    }
+
+    fn may_push(&self, caller: &Caller, name: &RepositoryName) -> bool {
+        let is_writable = |grant| self.call.http_server.registry().check_write(&grant).is_ok();
+        self.call.grant::<Push>(caller, name).is_ok_and(is_writable)
     }
 
     fn check_deletes(&mut self, caller: &Caller, name: &RepositoryName) {

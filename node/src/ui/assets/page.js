@@ -67,7 +67,7 @@ addEventListener('keydown', event => {
   }
 });
 
-// `data-results` of a search form selects the element that shows its results.
+// `data-results` of a search form selects the elements that depend on its text.
 let pause, search;
 addEventListener('input', ({ target: { form } }) => {
   const results = form?.dataset.results;
@@ -77,13 +77,28 @@ addEventListener('input', ({ target: { form } }) => {
   pause = setTimeout(async () => {
     search = new AbortController();
     const page = await load(address(form), { signal: search.signal }).catch(() => null);
-    const found = page?.querySelector(results);
-    if (!found) return;
-    document.querySelector(results).replaceWith(found);
+    const shown = document.querySelectorAll(results), found = page?.querySelectorAll(results);
+    if (found?.length !== shown.length) return;
+    shown.forEach((element, position) => element.replaceWith(found[position]));
     document.title = page.title;
     history.replaceState(null, '', address(form));
   }, 200);
 });
+
+// A double click must not abandon the first request, because only its answer has a new secret.
+let sentForm;
+addEventListener('submit', event => {
+  const form = event.target;
+  if (form.method !== 'post' || form.matches('[data-asks]')) return;
+  if (form === sentForm) event.preventDefault();
+  sentForm = form;
+});
+for (const type of ['pageshow', 'input']) addEventListener(type, () => sentForm = null);
+// Escape stops a request.
+addEventListener('keydown', ({ key }) => { if (key === 'Escape') sentForm = null; });
+
+// This makes the page of a submitted form an ordinary entry of the history, so Reload and Back do not submit it again.
+history.replaceState(null, '', location.href);
 
 addEventListener('submit', async event => {
   const form = event.target;

@@ -49,6 +49,12 @@ pub(crate) fn page(frame: &Frame, overview: &Overview, expiring_robots: &[String
                 (namespaces(frame, &format!("Fastest growing ({GROWTH_DAYS} days)"), &overview.growing, growth))
                 (namespaces(frame, "Near quota limit", &overview.nearly_full, quota_bar))
             }
+            p.soft {
+                "Namespace sizes are quota usage, which counts a layer once for each repository that uses it."
+                @if overview.health.is_some() {
+                    " The stored total and the Storage page count each layer once, and include deleted images until garbage collection removes them."
+                }
+            }
         }
     };
     Frame { here: PATH.to_owned(), ..frame.clone() }.page("Overview", &content)

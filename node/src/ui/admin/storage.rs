@@ -48,6 +48,7 @@ impl AdminPage<'_> {
             }
             p.bar.soft {
                 "Deleting an entry frees only its exclusive storage. Shared storage is also used by others."
+                " Quota usage can be higher, because it counts a layer once for each repository that uses it."
                 @if hidden > 0 { " " (number(hidden)) " smaller entries are not shown." }
             }
         } }

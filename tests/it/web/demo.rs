@@ -1,6 +1,6 @@
 //! `flotilla dev --demo`, and the pages from which an admin and an owner run it.
 
-use super::browser::flaws_of;
+use super::{OURS, browser::flaws_of, page};
 use crate::access::basic;
 use flotilla_tests::{
     browser::{Browser, ENTER, Habit},
@@ -14,7 +14,7 @@ use flotilla_tests::{
 use http::Method;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use std::{process::Command, time::Duration};
+use std::{collections::BTreeSet, process::Command, time::Duration};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -150,15 +150,17 @@ async fn change_the_policy_and_take_it_back(browser: &Browser, dev: &Dev) {
     browser.press("li a", "Version 1").await;
     browser.see(".note", "is not the active policy").await;
     let policy = ask(dev, "admin", "GetPolicy", json!({})).await;
-    let of_colleague = format!("{}\nauditors: [developer]\n", policy["text"].as_str().unwrap());
+    let of_colleague = format!("auditors: [developer]\n{}", policy["text"].as_str().unwrap());
     ask(dev, "admin", "ApplyPolicy", json!({"text": of_colleague, "replaces": 2})).await;
     browser.press("button", "Preview changes").await;
     browser.see(".note", "Version 3 was applied while you were editing").await;
-    browser.see("li:has(.bad)", "developer").await;
+    browser.press("button", "Back").await;
+    browser.press("button", "Preview changes").await;
     browser.see("li:has(.bad)", "sandbox has a quota of").await;
     browser.press("button", "Apply").await;
     browser.see("li a", "Version 4").await;
     assert!(!has_quota().await);
+    assert!(ask(dev, "admin", "GetPolicy", json!({})).await["text"].to_string().contains("auditors: [developer]"));
 }
 
 async fn edit_a_rule_and_create_a_robot(browser: &Browser, dev: &Dev) {
@@ -284,5 +286,34 @@ async fn the_demo_stays_on_this_machine_continues_after_a_stop_and_shows_owners_
     assert!(["$all", "admin", "developer", "owner"].iter().all(|name| names.contains(name)), "{names:?}");
     let filter = json!({"namespace": "pay", "event": "push", "text": "API:PR-"});
     assert_eq!(ask(&dev, "owner", "GetActivity", filter).await["entries"].as_array().unwrap().len(), 5);
+
+    every_tab_works(&dev).await;
     dev.stop().await.unwrap();
+}
+
+async fn every_tab_works(dev: &Dev) {
+    let client = Client::new([dev.listen.clone()]);
+    let form = full("user=admin&password=demo".into());
+    let answer = client.send_body(Method::POST, "/ui/-/sign-in", &[OURS], form).await.unwrap().expect(303).unwrap();
+    let cookie = answer.header("set-cookie").split(';').next().unwrap();
+
+    let mut tabs = BTreeSet::new();
+    for path in ["-/admin", "-/namespaces/pay", "pay/api"] {
+        let html = page(&client, cookie, path).await.1;
+        for bar in html.split("<nav class=\"tabs\"").skip(1) {
+            let links = bar.split("</nav>").next().unwrap().split("href=\"/ui/").skip(1);
+            tabs.extend(links.map(|link| link.split('"').next().unwrap().to_owned()));
+        }
+    }
+    for tab in &tabs {
+        let (status, html) = page(&client, cookie, tab).await;
+        assert!(status == 200 && !html.contains("role=\"alert\""), "{tab}: {status} {html}");
+    }
+
+    // These tabs have a form only if their feature is enabled.
+    for (tab, action) in [("-/admin/users", "add"), ("-/namespaces/pay/webhooks", "add-webhook")] {
+        assert!(tabs.contains(tab), "{tabs:?}");
+        let html = page(&client, cookie, tab).await.1;
+        assert!(html.contains(&format!("value=\"{action}\"")), "{tab}: {html}");
+    }
 }

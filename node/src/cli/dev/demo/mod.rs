@@ -99,7 +99,7 @@ impl Demo {
     }
 
     pub(super) fn settings(&self) -> Value {
-        json!({"auth": {"htpasswd": {"realm": "demo", "path": self.0.join("htpasswd")}}})
+        json!({"auth": {"htpasswd": {"realm": "demo", "path": self.0.join("htpasswd")}, "local": {"enabled": true}}})
     }
 
     /// Fills the cluster through a member, unless an earlier start has done so.

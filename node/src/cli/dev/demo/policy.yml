@@ -4,7 +4,7 @@ admins: [admin]
 groups:
   platform: [admin]
   developers: [developer, owner]
-owners: {public: true}
+owners: {public: true, webhooks: [hooks.example.com, "http://127.0.0.1:8080"]}
 rules:
   - {repositories: ["**"], users: [admin], rights: [push, delete]}
   - {repositories: ["sandbox/**"], users: [$all], rights: [push]}

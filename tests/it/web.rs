@@ -5,6 +5,7 @@ mod browser;
 mod daily;
 mod demo;
 mod foreign;
+mod forms;
 mod guidance;
 mod hostile;
 mod logins;

@@ -3,9 +3,11 @@
 use super::{Browser, Error, NAMED_MAX, indexes_of, repository, resolve, tags_of};
 use crate::{
     auth::{Everything, Grant, Pull},
+    registry::Selected,
     retention::runs_in,
 };
 use flotilla_metadata::{View, clock, query::RepositoryId};
+use flotilla_proto::admin::Refused;
 use flotilla_proto::browse::{Deletion, Doomed, Time};
 use flotilla_proto::oci::{Digest, Reference};
 use flotilla_proto::wire::metadata::GcMode;
@@ -22,7 +24,7 @@ impl Browser {
     pub(crate) async fn deletion(
         &self,
         grant: &Grant<Pull>,
-        references: Vec<Reference>,
+        shown: Vec<Selected>,
         everything: Option<Everything>,
     ) -> Result<Deletion, Error> {
         let name = grant.repository().clone();
@@ -31,8 +33,13 @@ impl Browser {
             let rules = registry.rules(view, name.as_str())?;
             let id = repository(view, &name)?.id;
             let mut selected: BTreeMap<Digest, BTreeSet<String>> = BTreeMap::new();
-            for reference in &references {
-                let tags = selected.entry(resolve(view, id, reference)?).or_default();
+            for Selected { reference, expected } in &shown {
+                let digest = resolve(view, id, reference)?;
+                if let Some(expected) = expected.filter(|expected| *expected != digest) {
+                    let reason = format!("the tag {reference} has moved from {expected} to {digest}: look at it again");
+                    return Err(Error::Refused(Refused::Outdated(reason)));
+                }
+                let tags = selected.entry(digest).or_default();
                 tags.extend(matches!(reference, Reference::Tag(_)).then(|| reference.to_string()));
             }
             let (mut images, mut going) = (Vec::new(), BTreeSet::new());

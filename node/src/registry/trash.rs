@@ -22,7 +22,8 @@ use std::str::FromStr;
 pub(crate) struct Selected {
     /// The tag or digest.
     pub reference: Reference,
-    expected: Option<Digest>,
+    /// The manifest that the tag must point to.
+    pub expected: Option<Digest>,
 }
 
 impl From<Reference> for Selected {

@@ -100,7 +100,7 @@ pub(crate) fn page(frame: &Frame, image: &Image, pullers: Option<&Pullers>) -> M
                 }
                 @if frame.deletes && !image.kept.as_ref().is_some_and(|kept| kept.immutable) {
                     form.buttons method="post" action=(frame.path(&format!("-/deletion/{name}"))) data-asks {
-                        input type="hidden" name="reference" value=(suffix[1..]);
+                        input type="hidden" name="reference" value={ @if let Some(tag) = &image.tag { (tag) "@" } (image.digest) };
                         button.btn.remove { "Delete" }
                     }
                 }

@@ -140,7 +140,9 @@ pub(super) fn row(frame: &Frame, robot: &Robot) -> Markup {
     html! { li {
         div {
             b { (robot.full_name()) } @if robot.expired { " " span.tag.bad { "expired" } }
+            @if robot.lost_permissions.is_some() { " " span.tag.bad { "permissions lost" } }
             @for entry in &robot.allow { small { code { (entry) } } }
+            @if let Some(reason) = &robot.lost_permissions { small { (sentence(reason)) } }
             small { "created by " (robot.created_by.as_deref().unwrap_or("an operator")) ", " (ago(robot.created)) }
             @if let Some(user) = &robot.received_by { small { "secret issued to " (user) } }
             small {
@@ -161,8 +163,10 @@ pub(super) fn row(frame: &Frame, robot: &Robot) -> Markup {
 }
 
 /// Asks how long the present secret is to work.
-pub(crate) fn rotation(frame: &Frame, name: &str) -> Markup {
+pub(crate) fn rotation(frame: &Frame, robot: &Robot) -> Markup {
+    let name = &robot.full_name();
     let choices = html! {
+        input type="hidden" name="replaces" value=(robot.secret_id);
         label.choice {
             input type="radio" name="overlap" value=(OVERLAP) checked;
             span { "Keep the current secret valid for one more day" }

@@ -201,6 +201,10 @@ pub struct RotateRobot {
     /// Life of the new secret; by default, that of the present one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub life: Option<String>,
+    /// The `secret_id` of the secret to replace. The request fails if the robot has another one, so a repeated request cannot
+    /// revoke the secret that is still in use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<String>,
 }
 
 /// Deletes a robot.
@@ -247,10 +251,16 @@ pub struct Robot {
     pub created: Time,
     /// User who created it; `None` for an operator.
     pub created_by: Option<String>,
+    /// Changes with each new secret, and reveals nothing about it.
+    #[serde(default)]
+    pub secret_id: String,
     /// End of its secret; `None` if that has no end.
     pub expires: Option<Time>,
     /// True if its secret has expired.
     pub expired: bool,
+    /// The reason why it does not have the permissions in `allow`. Only set in a list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_permissions: Option<String>,
     /// End of its former secret, while that works.
     pub former_expires: Option<Time>,
     /// Day of its last use in UTC, like `2026-12-27`.

@@ -76,15 +76,22 @@ pub(crate) async fn run(node: &Node, command: Robot) -> anyhow::Result<()> {
             warn_of_patterns(&asked, &allow).await;
             Ok(())
         }
-        Robot::Rotate { name, overlap, life } => {
-            node.show(&asked.ask(RotateRobot { name: plain(&name), overlap: Some(overlap), life }).await?, credentials)
-        }
+        Robot::Rotate { name, overlap, life } => node.show(
+            &asked.ask(RotateRobot { name: plain(&name), overlap: Some(overlap), life, replaces: None }).await?,
+            credentials,
+        ),
         Robot::List => {
-            node.show(&asked.ask(ListRobots {}).await?, |list| match list.robots.is_empty() {
+            let list = asked.ask(ListRobots {}).await?;
+            node.show(&list, |list| match list.robots.is_empty() {
                 true => output::line("there are no robots"),
                 false => Table::new(["NAME", "LAST USED", "EXPIRES", "CREATED BY", "GIVEN TO", "RIGHTS"])
                     .print(list.robots.iter().map(row)),
             })?;
+            for robot in &list.robots {
+                if let Some(reason) = &robot.lost_permissions {
+                    output::complain(&format!("warning: robot {}: {reason}", robot.full_name()));
+                }
+            }
             print_warnings(asked.ask(ListExpiringRobots::default()).await);
             Ok(())
         }

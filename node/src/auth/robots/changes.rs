@@ -2,8 +2,12 @@
 
 use super::{
     ALLOWED_MAX, Allowed, DAY_MS, IMPORTED_ALLOWED_MAX, LIFE_MS_MAX, Manager, NAME_BYTES_MAX, PREFIX, Robot, Robots,
-    SECRET_PREFIX, end_after, end_of, has_ended, imported::is_imported, is_full_name, is_of_operator,
-    manager::refuse_ownership, problems::leaver, short_name, stamp, unknown,
+    SECRET_PREFIX, end_after, end_of, has_ended,
+    imported::is_imported,
+    is_full_name, is_of_operator,
+    manager::refuse_ownership,
+    problems::{leaver, lost_permissions},
+    short_name, stamp, unknown,
 };
 use crate::auth::{
     Access,
@@ -23,6 +27,7 @@ use flotilla_proto::{
     time,
     wire::metadata as wire,
 };
+use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, HashMap};
 
 /// Maximum number of robots in a namespace, so that one team leaves room for the others.
@@ -68,15 +73,25 @@ impl Seen {
 
 impl Robots {
     /// The robots whose repositories the manager manages.
-    pub(crate) async fn list(&self, manager: &Manager) -> Result<access::Robots, Error> {
-        let view = self.records.view().await?;
-        let mono = view.mono()?;
-        let Seen(seen) = Seen::read(&view, manager)?;
-        let mut namesakes = HashMap::<&str, usize>::new();
-        seen.keys().for_each(|name| *namesakes.entry(short_name(name)).or_default() += 1);
-        let robots =
-            seen.iter().map(|(name, record)| describe(name, namesakes[short_name(name)] > 1, record.clone(), mono));
-        Ok(access::Robots { robots: robots.collect() })
+    pub(crate) async fn list(&self, access: &Access, manager: &Manager) -> Result<access::Robots, Error> {
+        let Seen(seen) = Seen::read(&self.records.view().await?, manager)?;
+        let users = access.users_of_file().await;
+        let policy = access.newest_policy();
+
+        let list = move |view: &View| {
+            let mono = view.mono()?;
+            let mut namesakes = HashMap::<&str, usize>::new();
+            seen.keys().for_each(|name| *namesakes.entry(short_name(name)).or_default() += 1);
+
+            let mut robots = Vec::new();
+            for (name, record) in &seen {
+                let mut robot = describe(name, namesakes[short_name(name)] > 1, record.clone(), mono);
+                robot.lost_permissions = lost_permissions(view, policy.rules(), &users, record)?;
+                robots.push(robot);
+            }
+            Ok(access::Robots { robots })
+        };
+        Ok(self.records.scan(list).await?)
     }
 
     /// The name with its namespace of a robot that the manager sees.
@@ -250,6 +265,11 @@ impl Robots {
         asked: &RotateRobot,
         cluster: &wire::Cluster,
     ) -> Result<wire::Robot, Error> {
+        if asked.replaces.as_ref().is_some_and(|shown| *shown != secret_id(&record)) {
+            let reason = "the secret has been rotated in the meantime, and was not rotated again";
+            return Err(Error::Refused(Refused::Outdated(reason.to_owned())));
+        }
+
         let overlap = asked.overlap.as_deref().unwrap_or(OVERLAP);
         let overlap = time::span(overlap).filter(|ms| *ms <= LIFE_MS_MAX);
         let overlap = overlap.ok_or_else(|| {
@@ -384,18 +404,25 @@ pub(super) fn life_ms(text: &str) -> Result<u64, Error> {
     })
 }
 
+fn secret_id(record: &wire::Robot) -> String {
+    record.secret.as_ref().map(|secret| stamp(&Sha256::digest(&secret.hash))).unwrap_or_default()
+}
+
 fn describe(name: &str, shows_namespace: bool, record: wire::Robot, mono: u64) -> access::Robot {
     let end = |secret: &wire::RobotSecret| end_of(secret, mono);
     let day = |day: u64| time::rfc3339(day * DAY_MS).split('T').next().map(str::to_owned);
     let receiver = record.secret.as_ref().and_then(|secret| secret.receiver.as_ref());
+    let secret_id = secret_id(&record);
     access::Robot {
         name: if shows_namespace { name } else { short_name(name) }.to_owned(),
         namespace: namespace(name).map(str::to_owned),
         team: record.team.map(|team| team.groups.iter().map(|group| format!("@{group}")).chain(team.users).collect()),
         received_by: receiver.map(|receiver| receiver.name.clone()).filter(|name| !name.is_empty()),
         created: Time(record.created_wall),
+        secret_id,
         expires: record.secret.as_ref().and_then(end),
         expired: record.secret.as_ref().is_none_or(|secret| has_ended(secret, mono)),
+        lost_permissions: None,
         former_expires: record.former.as_ref().filter(|secret| !has_ended(secret, mono)).and_then(end),
         last_used: Some(record.used_day).filter(|day| *day > 0).and_then(day),
         has_harbor_secret: record.secret.as_ref().is_some_and(is_imported),

@@ -53,7 +53,7 @@ async fn an_imported_secret_works_until_it_expires_or_is_rotated() {
 
     import(access, allow(), None).await.unwrap();
     for (overlap, old_works) in [("1h", true), ("0", false)] {
-        let rotation = RotateRobot { name: ROBOT.to_owned(), overlap: Some(overlap.to_owned()), life: None };
+        let rotation = RotateRobot { name: ROBOT.to_owned(), overlap: Some(overlap.to_owned()), ..Default::default() };
         let rotated = access.robots().unwrap().rotate(&Manager::of_operator(), rotation).await.unwrap();
         assert!(!import(access, allow(), None).await.unwrap());
         log_in(access, &rotated.secret).await.unwrap();
@@ -95,7 +95,7 @@ async fn the_owners_of_a_namespace_manage_the_robots_of_its_project() {
     access.management().unwrap().apply(None, &policy, 0, None).await.unwrap();
     let robots = access.robots().unwrap();
     let manager = |user: &str| Manager::of(&access.newest_policy(), &Caller::User(user.into())).unwrap();
-    let rotation = || RotateRobot { name: ROBOT.to_owned(), overlap: None, life: None };
+    let rotation = || RotateRobot { name: ROBOT.to_owned(), overlap: None, ..Default::default() };
     let of_project = |allow: &str| {
         let mut request = request(vec![allow.to_owned()], None);
         request.namespace = Some("pay".to_owned());
@@ -134,7 +134,7 @@ async fn a_robot_with_a_capital_prefix_and_many_projects_is_imported_whole() {
     for (dry_run, expected) in [(true, vec![]), (false, vec![103])] {
         request.dry_run = dry_run;
         robots.import(&Manager::of_operator(), request.clone()).await.unwrap();
-        let listed = robots.list(&Manager::of_operator()).await.unwrap().robots;
+        let listed = robots.list(access, &Manager::of_operator()).await.unwrap().robots;
         assert_eq!(Vec::from_iter(listed.iter().map(|robot| robot.allow.len())), expected);
     }
 }

@@ -164,12 +164,12 @@ async fn a_robot_has_its_list_and_nothing_of_the_user_with_its_name() {
         assert_eq!(stage.login(caller).await.get("refresh_token"), None);
     }
     let (robots, operator) = (stage.cluster.access.robots().unwrap(), Manager::of_operator());
-    assert_eq!(robots.list(&operator).await.unwrap().robots[0].last_used, None);
+    assert_eq!(robots.list(&stage.cluster.access, &operator).await.unwrap().robots[0].last_used, None);
     for noted in [1, 0] {
         stage.pull(&robot, "pay/api").await.expect(200);
         assert_eq!(robots.record_uses().await.unwrap(), noted);
     }
-    assert!(robots.list(&operator).await.unwrap().robots[0].last_used.is_some());
+    assert!(robots.list(&stage.cluster.access, &operator).await.unwrap().robots[0].last_used.is_some());
 
     // A robot of the same name gets nothing of the tokens of the one before.
     let token = bearer(&stage.login(&robot).await);
@@ -186,7 +186,7 @@ async fn a_robot_has_its_list_and_nothing_of_the_user_with_its_name() {
 async fn secrets_end_with_their_life_and_after_the_overlap() {
     let stage = Stage::usual().await;
     let rotate = async |overlap: Option<&str>| {
-        let asked = RotateRobot { name: "ci".to_owned(), overlap: overlap.map(str::to_owned), life: None };
+        let asked = RotateRobot { name: "ci".to_owned(), overlap: overlap.map(str::to_owned), ..Default::default() };
         basic(
             "ci",
             &stage.cluster.access.robots().unwrap().rotate(&Manager::of_operator(), asked).await.unwrap().secret,

@@ -2,24 +2,20 @@
 
 use super::operations::Page;
 use crate::{
-    auth::{
-        self, Role,
-        plan::{DocumentPlan, OwnershipEffects},
-    },
+    auth::{Role, plan::OwnershipEffects},
     http::{body::Body, error::Error},
     ui::{
         Markup,
-        admin::{AdminPage, Draft, EventSearch, KEPT_FIELDS, Section},
+        admin::{AdminPage, EventSearch, KEPT_FIELDS, Section},
         namespace::table,
     },
 };
 use flotilla_proto::admin::Refused;
 use flotilla_proto::admin::{
     Event,
-    access::{ApplyPolicy, GetPolicy, PlanPolicy},
-    accounts::{BlockAccount, Details, ListAccounts, ShowAccount, UnblockAccount},
+    accounts::{BlockAccount, Details, ListAccounts, ReleaseName, ShowAccount, UnblockAccount},
     namespaces::GetNamespace,
-    overview::{DescribeNamespaces, GetPolicyHistory, NamespaceTable},
+    overview::{DescribeNamespaces, NamespaceTable},
     ownership::{CreateNamespace, DeleteNamespace, SetNamespaceQuota, TransferNamespace},
     replication::{GetReplication, Order, SteerReplication},
     requests::{GetCollection, GetEvents, GetProxy, PurgeProxy, SetCollection},
@@ -33,12 +29,6 @@ const EVENTS_MAX: usize = 100;
 const EVENT_REQUESTS_MAX: usize = 20;
 
 type Answer = Result<Response<Body>, Error>;
-
-/// Replaces the line `version` of a policy, because a plan refuses an outdated one.
-fn based_on(text: &str, version: u64) -> String {
-    let other_lines: String = text.split_inclusive('\n').filter(|line| !line.starts_with("version:")).collect();
-    format!("version: {version}\n{other_lines}")
-}
 
 impl Page<'_> {
     pub(super) async fn admin(&self, section: Section) -> Answer {
@@ -55,7 +45,7 @@ impl Page<'_> {
         }
     }
 
-    fn is_admin(&self) -> bool {
+    pub(super) fn is_admin(&self) -> bool {
         self.call.http_server.access().policy().role(self.caller) == Role::Admin
     }
 
@@ -113,17 +103,27 @@ impl Page<'_> {
 
     async fn ownership(&self) -> Answer {
         let name = self.field("namespace");
-        let is_preview = self.field("action") != "quota" && !self.is_ticked("confirmed");
+        let has_preview = self.is_post && self.field("action") != "quota";
+        let mut shows_preview = has_preview && !self.is_ticked("confirmed");
         let mut error = None;
-        if self.is_post {
-            match self.change_ownership(name.clone(), is_preview).await {
-                Ok(change) if is_preview => {
+        if self.is_post && !shows_preview {
+            match self.change_ownership(name.clone(), false).await {
+                Ok(change) => return self.show_changed(name, change).await,
+                Err(refusal) => {
+                    shows_preview = has_preview && matches!(refusal, Error::Operation(Refused::Outdated(_)));
+                    error = Some(refusal);
+                }
+            }
+        }
+
+        if shows_preview {
+            match self.change_ownership(name.clone(), true).await {
+                Ok(change) => {
                     let fields =
                         ["action", "namespace", "owners", "keep_team", "force"].map(|field| (field, self.field(field)));
                     let write = move |page: &AdminPage<'_>| page.confirm_ownership(&name, &fields, &change);
-                    return self.show_section(Section::Ownership, None, write).await;
+                    return self.show_section(Section::Ownership, error, write).await;
                 }
-                Ok(change) => return self.show_changed(name, change).await,
                 Err(refusal) => error = Some(refusal),
             }
         }
@@ -133,12 +133,13 @@ impl Page<'_> {
     }
 
     async fn change_ownership(&self, namespace: String, dry_run: bool) -> Result<OwnershipEffects, Error> {
+        let plan = self.optional("plan").filter(|_| !dry_run);
         match self.field("action").as_str() {
             "quota" => self.ask(SetNamespaceQuota { namespace, quota: self.field("quota") }).await,
-            "delete" => self.ask(DeleteNamespace { namespace, force: self.is_ticked("force"), dry_run }).await,
+            "delete" => self.ask(DeleteNamespace { namespace, force: self.is_ticked("force"), plan, dry_run }).await,
             "transfer" => {
                 let keep_team = self.is_ticked("keep_team");
-                self.ask(TransferNamespace { namespace, owners: self.owners(), keep_team, dry_run }).await
+                self.ask(TransferNamespace { namespace, owners: self.owners(), keep_team, plan, dry_run }).await
             }
             _ => Err(INCOMPLETE),
         }
@@ -149,6 +150,7 @@ impl Page<'_> {
         if self.is_post {
             let account = self.field("account");
             match self.change_account(account.clone()).await {
+                Ok(()) if self.field("action") == "release" => return Ok(self.go_to(&Section::Users.path())),
                 Ok(()) => {
                     return Ok(super::see_other(
                         &self.frame.query(&Section::Accounts.path(), &[("account", &account)]),
@@ -166,7 +168,7 @@ impl Page<'_> {
         self.show_section(Section::Accounts, error, move |page| page.accounts(&request.text, &list)).await
     }
 
-    async fn account_details(&self, name_or_id: &str) -> Result<Details, Error> {
+    pub(super) async fn account_details(&self, name_or_id: &str) -> Result<Details, Error> {
         let mut request = ShowAccount::default();
         name_or_id.clone_into(&mut request.account);
         self.ask(request).await
@@ -191,92 +193,13 @@ impl Page<'_> {
                 };
                 self.ask(request).await.map(drop)
             }
+            "release" => self.ask(ReleaseName { name: account }).await.map(drop),
             "unblock" => {
                 let request = UnblockAccount { account };
                 self.ask(request).await.map(drop)
             }
             _ => Err(INCOMPLETE),
         }
-    }
-
-    async fn policy(&self) -> Answer {
-        if self.is_post {
-            return self.change_policy().await;
-        }
-        let present = self.ask(GetPolicy {}).await?;
-        let copy_of = self.number("version").ok().filter(|version| *version != present.version);
-        let history = self.ask(GetPolicyHistory { text_of: copy_of }).await?;
-
-        let mut draft = Draft {
-            text: present.text,
-            replaces: present.version,
-            copy_of,
-            mistakes: Vec::new(),
-            managed_in: present.managed_in,
-        };
-        if copy_of.is_some() {
-            let earlier = history.iter().find_map(|version| version.text.as_deref());
-            let earlier = earlier.ok_or(Error::Parameter("this version is not in the policy history"))?;
-            draft.text = based_on(earlier, present.version);
-        }
-        self.show_section(Section::Policy, None, move |page| page.policy(&draft, &history)).await
-    }
-
-    /// Whatever fails, the answer has the editor with the text that was sent.
-    async fn change_policy(&self) -> Answer {
-        let text = self.form.get("text").unwrap_or_default().replace("\r\n", "\n");
-        let mut draft = Draft {
-            text: text.clone(),
-            replaces: self.number("version")?,
-            copy_of: None,
-            mistakes: Vec::new(),
-            managed_in: None,
-        };
-        let error = match self.field("action").as_str() {
-            "apply" => match self
-                .ask(ApplyPolicy { text, replaces: draft.replaces, removes: self.number("removes").ok() })
-                .await
-            {
-                Ok(_) => return Ok(self.go_to(&Section::Policy.path())),
-                Err(refusal) => Some(refusal),
-            },
-            "plan" => match self.plan_policy(&mut draft).await {
-                Ok(plan) if plan.mistakes.is_empty() => {
-                    return self
-                        .show_section(Section::Policy, None, move |page| page.policy_plan(&draft.text, &plan))
-                        .await;
-                }
-                Ok(plan) => {
-                    draft.mistakes = plan.mistakes;
-                    Some(auth::Error::Refused(Refused::Invalid("the policy is invalid".to_owned())).into())
-                }
-                Err(refusal) => Some(refusal),
-            },
-            _ => None,
-        };
-
-        let history = match self.ask(GetPolicyHistory::default()).await {
-            Err(_) if self.is_admin() => Vec::new(),
-            history => history?,
-        };
-        self.show_section(Section::Policy, error, move |page| page.policy(&draft, &history)).await
-    }
-
-    /// If somebody else has changed the policy meanwhile, the plan shows what the draft would take back.
-    async fn plan_policy(&self, draft: &mut Draft) -> Result<DocumentPlan, Error> {
-        let plan = self.ask(PlanPolicy { text: draft.text.clone(), ..Default::default() }).await?;
-        if plan.version == draft.replaces {
-            return Ok(plan);
-        }
-
-        draft.text = based_on(&draft.text, plan.version);
-        let mut plan = self.ask(PlanPolicy { text: draft.text.clone(), ..Default::default() }).await?;
-        let warning = format!(
-            "Version {} was applied while you were editing. Check that these changes do not undo it.",
-            plan.version
-        );
-        plan.warnings.insert(0, warning.into());
-        Ok(plan)
     }
 
     async fn cache(&self) -> Answer {

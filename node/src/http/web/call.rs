@@ -172,8 +172,7 @@ impl<'a> Call<'a> {
             Read::Deletion(name) => {
                 let grant = self.former_images_grant(caller, &name)?;
                 let selected = selected(&query.all("reference").collect::<Vec<_>>())?;
-                let references = selected.into_iter().map(|selected| selected.reference).collect();
-                let deletion = browser.deletion(&grant, references, everything).await?;
+                let deletion = browser.deletion(&grant, selected, everything).await?;
                 show(caller, frame, deletion, move |frame, deletion| forms::deletion(frame, name.as_str(), deletion))
             }
             Read::Cluster if !self.observes(caller) => return Err(Error::NoObserver),

@@ -15,6 +15,7 @@ mod logins;
 mod namespace;
 mod operations;
 mod password;
+mod policy;
 mod repository;
 mod robots;
 mod running;

@@ -4,14 +4,14 @@ use super::operations::Page;
 use crate::{
     auth::{self, Role},
     http::{body::Body, error::Error, v2::endpoint::PathError},
-    ui::namespace::{self as pages, Content, Form, Tab},
+    ui::namespace::{self as pages, Content, Form, Tab, WebhookForm},
 };
 use flotilla_proto::admin::Refused;
 use flotilla_proto::admin::{
-    access::{ListRobots, Password},
+    access::ListRobots,
     namespaces::{
-        AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace, HarborFormat,
-        ListWebhooks, PlanNamespace, TestWebhook, namespace_of,
+        ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace, ListWebhooks, PlanNamespace,
+        TestWebhook, namespace_of,
     },
     overview::ListMembers,
     retention::{GetRetention, ListDeletedRepositories, UndoRun},
@@ -66,7 +66,7 @@ impl Page<'_> {
                 deleted.retain(|repository| namespace_of(&repository.name) == Some(name));
                 Content::Removed(retention, deleted)
             }
-            Tab::Webhooks => Content::Webhooks(self.ask(ListWebhooks { namespace }).await?),
+            Tab::Webhooks => Content::Webhooks(self.ask(ListWebhooks { namespace }).await?, self.webhook_form()),
             Tab::Activity => {
                 let cursor = self.number("cursor").ok();
                 let filter = GetActivity { namespace, event: self.field("event"), text: self.field("text"), cursor };
@@ -75,32 +75,21 @@ impl Page<'_> {
         })
     }
 
+    /// The form for a new webhook as it was sent, or else a blank one.
+    fn webhook_form(&self) -> WebhookForm {
+        if self.is_post && self.field("action") == WebhookForm::ACTION {
+            WebhookForm::read(|field| self.field(field), self.form.all("event").collect())
+        } else {
+            WebhookForm::default()
+        }
+    }
+
     /// Makes the change that a form asks for, or returns a preview of it.
     async fn change(&self, namespace: &str, tab: Tab, form: &Form) -> Result<Option<Response<Body>>, Error> {
         let namespace = namespace.to_owned();
         let name = self.field("name");
         match form.get("action") {
-            "add-webhook" => {
-                let format = match form.get("format") {
-                    "harbor" => Some(HarborFormat::Default),
-                    "cloudevents" => Some(HarborFormat::CloudEvents),
-                    _ => None,
-                };
-                let mut events: Vec<String> = self.form.all("event").collect();
-                if events.is_empty() {
-                    return Err(Error::Parameter("select at least one event"));
-                }
-                // The form begins with all events selected, so those that Harbor's formats lack are dropped.
-                events.retain(|event| format.is_none() || HarborFormat::EVENTS.contains(&event.as_str()));
-                if events.is_empty() {
-                    return Err(Error::Parameter("select push or delete: the Harbor formats support no other events"));
-                }
-
-                let url = Password(self.field("url"));
-                let authorization = Some(Password(self.field("authorization")));
-                let chat = self.field("format") == "chat";
-                self.ask(AddWebhook { namespace, name, url, authorization, chat, format, events }).await?
-            }
+            WebhookForm::ACTION => self.ask(self.webhook_form().request(namespace).map_err(Error::Parameter)?).await?,
             "confirm-webhook" => self.ask(ConfirmWebhook { namespace, name }).await?,
             "delete-webhook" => self.ask(DeleteWebhook { namespace, name }).await?,
             "test-webhook" => _ = self.ask(TestWebhook { namespace, name }).await?,

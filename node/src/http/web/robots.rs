@@ -29,6 +29,8 @@ use flotilla_proto::admin::access::{
 use http::{Response, StatusCode};
 use serde_json::json;
 
+const GONE: &str = "this robot account no longer exists; reload the list";
+
 enum RobotChange {
     Create(CreateRobot),
     Rotate(RotateRobot),
@@ -75,21 +77,32 @@ impl Call<'_> {
         let typed = CreateRobot { name: name.clone(), allow, life: life.clone() };
         // A short name could mean the robot of any team, once the operator's robot with that name is gone.
         if is_admin && form.is_some() && action != RobotAction::All && all.full_name(&manager, &name).await? != name {
-            return Err(Error::Parameter("this robot account no longer exists; reload the list"));
+            return Err(Error::Parameter(GONE));
         }
+        let mut failure = None;
         let change = match action {
             _ if form.is_none() => None,
+            RobotAction::All if field("right").is_none() && field("repositories").is_some() => {
+                failure = Some(Failure::of(&Error::Parameter("select at least one permission")));
+                None
+            }
             RobotAction::All => Some(RobotChange::Create(typed.clone())),
             RobotAction::Delete if field("sure").is_none() => {
                 return Ok(html(StatusCode::OK, robots::deletion(frame, &name)));
             }
             RobotAction::Delete => Some(RobotChange::Delete(DeleteRobot { name })),
             RobotAction::Rotate if field("overlap").is_none() => {
-                return Ok(html(StatusCode::OK, robots::rotation(frame, &name)));
+                let mut listed = self.manage_robots(caller, ListRobots {}, AUTH).await?.robots.into_iter();
+                let robot = listed
+                    .find(|robot| robot.full_name() == name || robot.name == name)
+                    .ok_or(Error::Parameter(GONE))?;
+                return Ok(html(StatusCode::OK, robots::rotation(frame, &robot)));
             }
-            RobotAction::Rotate => Some(RobotChange::Rotate(RotateRobot { name, overlap: field("overlap"), life })),
+            RobotAction::Rotate => {
+                let request = RotateRobot { name, overlap: field("overlap"), life, replaces: field("replaces") };
+                Some(RobotChange::Rotate(request))
+            }
         };
-        let mut failure = None;
         if let Some(change) = change {
             match self.change_robot(caller, change, AUTH).await {
                 Ok(Some(given)) => {
@@ -187,7 +200,7 @@ impl Page<'_> {
         if !self.is_post {
             let listed =
                 self.ask(ListRobots {}).await?.robots.into_iter().find(|robot| robot.full_name() == request.name);
-            let robot = listed.ok_or(Error::Parameter("this robot account no longer exists; reload the list"))?;
+            let robot = listed.ok_or(Error::Parameter(GONE))?;
             return self.show(None, move |frame, _| robots::edit_form(frame, &request.name, &robot.allow, None)).await;
         }
 
@@ -214,5 +227,5 @@ fn allowed_by_form(form: Query<'_>) -> Vec<String> {
         patterns.split_whitespace().map(|pattern| format!("{pattern}:{rights}")).collect()
     };
     let ticked = form.all("right").collect::<Vec<_>>().join(",");
-    [entries("repositories", if ticked.is_empty() { "pull" } else { &ticked }), entries("pulls", "pull")].concat()
+    [entries("repositories", &ticked), entries("pulls", "pull")].concat()
 }

@@ -6,8 +6,10 @@ mod presets;
 mod records;
 mod sections;
 pub(crate) mod table;
+mod webhook_form;
 
 pub(crate) use form::{Form, preview};
+pub(crate) use webhook_form::WebhookForm;
 
 use super::{
     Frame,
@@ -65,7 +67,7 @@ pub(crate) enum Content {
     Nothing,
     Robots(Vec<Robot>),
     Removed(Retention, Vec<DeletedRepository>),
-    Webhooks(Vec<Webhook>),
+    Webhooks(Vec<Webhook>, WebhookForm),
     Members(AccessList),
     /// The same list, of which only the entries for everybody are shown.
     OpenedByPolicy(AccessList),
@@ -115,7 +117,7 @@ impl Page<'_> {
                     Content::Nothing => {}
                     Content::Robots(robots) => (self.robots(robots)),
                     Content::Removed(retention, deleted) => (self.removed(retention, deleted)),
-                    Content::Webhooks(webhooks) => (self.webhooks(webhooks)),
+                    Content::Webhooks(webhooks, form) => (self.webhooks(webhooks, form)),
                     Content::OpenedByPolicy(members) => (records::opened_by_policy(members)),
                     Content::Members(members) => (self.members(members)),
                     Content::Activity(filter, activity) => (self.activity(filter, activity)),

@@ -1,6 +1,6 @@
 //! The parts of a namespace's pages that are not in its document: all members, robots, removals, webhooks and the activity.
 
-use super::Page;
+use super::{Page, WebhookForm};
 use crate::{
     auth::{document::Item, plan::Change},
     ui::{
@@ -13,7 +13,7 @@ use flotilla_proto::{
     admin::{
         access::{CreateRobot, Robot},
         accounts::{AccessEntry, AccessList},
-        namespaces::{Activity, EVENTS, GetActivity, HarborFormat, Webhook},
+        namespaces::{Activity, GetActivity, HarborFormat, Webhook},
         retention::{DeletedRepository, Retention},
     },
     browse::with_display_name,
@@ -62,7 +62,7 @@ impl Page<'_> {
         }
     }
 
-    pub(super) fn webhooks(&self, all: &[Webhook]) -> Markup {
+    pub(super) fn webhooks(&self, all: &[Webhook], form: &WebhookForm) -> Markup {
         let hosts = &self.settings.limits.webhooks;
         html! {
             div.two {
@@ -73,34 +73,7 @@ impl Page<'_> {
                 @if hosts.is_empty() {
                     p.card.text { "The registry policy does not allow any webhook hosts. Ask an operator to add hosts to owners.webhooks." }
                 } @else if self.edits {
-                    form.card id="webhook" method="post" action=(self.path()) {
-                        h2 { "New webhook" }
-                        div.text {
-                            input type="hidden" name="action" value="add-webhook";
-                            label { "Name" input type="text" name="name" value=(self.form.get("name")) spellcheck="false" required; }
-                            label {
-                                "URL"
-                                input type="text" name="url" autocomplete="off" spellcheck="false" required;
-                                small { "The URL is hidden after saving. Allowed hosts: " (hosts.join(", ")) }
-                            }
-                            label { "Authorization header" input type="password" name="authorization" autocomplete="new-password"; small { "Optional." } }
-                            label {
-                                "Payload format"
-                                select name="format" {
-                                    option value="events" { "JSON events" }
-                                    option value="chat" { "Chat message" }
-                                    option value="harbor" { "Harbor" }
-                                    option value="cloudevents" { "Harbor (CloudEvents)" }
-                                }
-                                small { "Use the Harbor format for Argo CD Image Updater, Flux, Kargo or Keel. It supports only push and delete events." }
-                            }
-                            fieldset.links {
-                                legend { "Events" }
-                                @for event in EVENTS { label { input type="checkbox" name="event" value=(event) checked; " " (event) } }
-                            }
-                            button.btn.main { "Add" }
-                        }
-                    }
+                    (form.write(&self.path(), hosts))
                 }
             }
         }

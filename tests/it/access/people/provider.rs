@@ -247,7 +247,7 @@ async fn without_a_refresh_token_each_sign_in_counts() {
     let (page, again) = provider.log_in(node, "1").await;
     assert!(may_pull(node, &again).await && !may_pull(node, &login).await);
     node.wait_metric("flotilla_logins", |count| count == 4.0).await;
-    visit(node, &page, "/ui/-/robots", Some("name=ci&repositories=pay/**")).await.expect(200).unwrap();
+    visit(node, &page, "/ui/-/robots", Some("name=ci&repositories=pay/**&right=pull")).await.expect(200).unwrap();
     let rotate =
         || async { visit(node, &page, "/ui/-/robots/rotate", Some("name=ci&overlap=0")).await.expect(403).ok() };
     assert!(text(&wait_for("an old sign-in", LIMIT, rotate).await).contains("needs a recent sign-in"));
@@ -271,7 +271,7 @@ async fn a_restore_of_an_earlier_moment_keeps_blocks_and_names() {
     // The open page of a removed user buys no secret, long before the next review.
     let (page, _) = provider.log_in(node, "2").await;
     provider.state.lock().users.remove("2");
-    visit(node, &page, "/ui/-/robots", Some("name=late&repositories=pay/**")).await.expect(403).unwrap();
+    visit(node, &page, "/ui/-/robots", Some("name=late&repositories=pay/**&right=pull")).await.expect(403).unwrap();
     node.ask(&["account", "block", "oidc:ann"]).await;
     cluster.nodes[0].stop().await.unwrap();
     let (code, said) = cluster.nodes[0].command("restore", &["--set-aside", "--at", &moment]).await;

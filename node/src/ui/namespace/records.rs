@@ -13,7 +13,7 @@ use flotilla_proto::{
     admin::{
         access::{CreateRobot, Robot},
         accounts::{AccessEntry, AccessList},
-        namespaces::{Activity, GetActivity, HarborFormat, Webhook},
+        namespaces::{Activity, EVENTS, GetActivity, HarborFormat, Webhook},
         retention::{DeletedRepository, Retention},
     },
     browse::with_display_name,

@@ -1329,6 +1329,11 @@ components:
           type:
           - string
           - 'null'
+        lost_permissions:
+          description: The reason why it does not have the permissions in `allow`. Only set in a list.
+          type:
+          - string
+          - 'null'
         name:
           description: The name to log in with, and to rotate or delete it by. It has the namespace only if the caller sees another robot of this name.
           type: string
@@ -1344,6 +1349,10 @@ components:
           - 'null'
         secret:
           description: Its password.
+          type: string
+        secret_id:
+          default: ''
+          description: Changes with each new secret, and reveals nothing about it.
           type: string
         team:
           description: The groups and users whose rights limit those of a team's robot.
@@ -1455,6 +1464,11 @@ components:
         namespace:
           description: Name of the namespace.
           type: string
+        plan:
+          description: The `plan` in the answer to a dry run. The request is refused if its changes or warnings are no longer the same.
+          type:
+          - string
+          - 'null'
       required:
       - namespace
       type: object
@@ -1707,6 +1721,9 @@ components:
           - $ref: '#/components/schemas/Time'
           - type: 'null'
           description: Start of its block.
+        can_release:
+          description: True for a removed user whose name can be released now.
+          type: boolean
         confirmed:
           anyOf:
           - $ref: '#/components/schemas/Time'
@@ -1732,9 +1749,14 @@ components:
           type:
           - string
           - 'null'
+        is_removed:
+          description: True for a local user who was removed. The account cannot be unblocked.
+          type: boolean
         left_behind:
           default: []
-          description: The working robot secrets, the webhooks and the places in namespaces that outlast the account, one line each.
+          description: |-
+            The working robot secrets, the webhooks, and the places in the policy and in namespaces that outlast the account, one line
+            each.
           items:
             type: string
           type: array
@@ -2782,6 +2804,7 @@ components:
       - provenance
       - attestation
       - signature
+      - SOCI index
       - artifact
       - unknown
       type: string
@@ -3418,6 +3441,11 @@ components:
           items:
             type: string
           type: array
+        plan:
+          description: An opaque ID of these changes and warnings. After a dry run, send it as the `plan` of the request.
+          type:
+          - string
+          - 'null'
         warnings:
           description: Rights and settings that stay, although the admin may expect them to end.
           items:
@@ -4611,6 +4639,11 @@ components:
         from:
           description: The present name.
           type: string
+        plan:
+          description: The `plan` in the answer to a dry run. The request is refused if its changes or warnings are no longer the same.
+          type:
+          - string
+          - 'null'
         to:
           description: The new name, which must not be in use.
           type: string
@@ -4634,6 +4667,11 @@ components:
         from:
           description: The present name.
           type: string
+        plan:
+          description: The `plan` in the answer to a dry run. The request is refused if its changes or warnings are no longer the same.
+          type:
+          - string
+          - 'null'
         to:
           description: The new name, which must not be in use.
           type: string
@@ -5003,6 +5041,9 @@ components:
           type:
           - string
           - 'null'
+        lost_permissions:
+          description: Reason why the robot account does not have the permissions in `allow`. Set only in a list.
+          type: string
         name:
           description: Also the username for logging in. Includes the namespace if you can see another robot account with this name.
           type: string
@@ -5011,6 +5052,9 @@ components:
           type: string
         received_by:
           description: User to whom the secret was issued.
+          type: string
+        secret_id:
+          description: Changes with each new secret.
           type: string
         team:
           description: Groups and users whose permissions limit those of the robot account.
@@ -5073,6 +5117,13 @@ components:
           type: string
         overlap:
           description: Time for which the present secret still works; `1d` by default.
+          type:
+          - string
+          - 'null'
+        replaces:
+          description: |-
+            The `secret_id` of the secret to replace. The request fails if the robot has another one, so a repeated request cannot
+            revoke the secret that is still in use.
           type:
           - string
           - 'null'
@@ -6201,6 +6252,11 @@ components:
           items:
             type: string
           type: array
+        plan:
+          description: The `plan` in the answer to a dry run. The request is refused if its changes or warnings are no longer the same.
+          type:
+          - string
+          - 'null'
       required:
       - namespace
       type: object

@@ -139,7 +139,7 @@ async fn nobody_keeps_or_inherits_a_right_or_an_event() {
     assert_eq!(company.ask("u3", "ListDeletedRepositories", json!({})).await, json!([]));
     operate(&company.cluster.nodes[0], &own("u3"), "UndeleteRepository", &json!({"name": "pay/api"}))
         .await
-        .expect(409)
+        .expect(404)
         .unwrap();
     company.move_in("u3", "u4").await;
     company.all_nodes_answer(&[&first_team[1..], &second_team].concat(), 401).await;

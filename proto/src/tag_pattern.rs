@@ -10,7 +10,7 @@ use semver::{Comparator, Version, VersionReq};
 
 /// What an error about a pattern advises.
 pub const SYNTAX: &str = "use letters, digits, `._-`, `*` for any text, `?` for one character and classes like `[0-9]`, or a \
-                          version range like `^1` or `>=1.2, <2`; regular expressions are not supported";
+                          version range like `^1` or `>=1.2, <2`, with a comma between bounds; regular expressions are not supported";
 
 /// The smallest number that is a date like `260127`, a time or a commit rather than a major version.
 const DATE_MIN: u64 = 100_000;

@@ -40,6 +40,9 @@ pub(crate) async fn dry_run(rule: ReplicationRule, registry: &Registry) -> anyho
     let mut tally = Tally::default();
     let mut source_tags = BTreeSet::new();
     for repository in &repositories {
+        if !rule.is_push {
+            registry.check_local(repository)?;
+        }
         let pair = course.pair(repository)?;
         let tags = pair.source_tags().await?;
         tally.add_repository(&pair, &tags).await?;

@@ -71,6 +71,18 @@ async fn a_dry_run_names_the_copies_and_their_bytes_and_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_dry_run_refuses_the_names_of_an_upstream() {
+    let proxy = "proxy: {upstreams: [{name: cache.test, remoteurl: 'http://127.0.0.1:1'}]}\n";
+    let (vendor, mirror) = tokio::join!(vendor(), Cluster::builder().nodes(1).sections(proxy).start());
+    let mirror = mirror.unwrap();
+    let file = mirror.dir().join("replication.yml");
+    std::fs::write(&file, json!([with(releases_of(&vendor), &json!({"into": "cache.test"}))]).to_string()).unwrap();
+
+    let failure = printed(&mirror.nodes[0], &format!("replication plan --file {}", file.display())).await;
+    assert!(failure.contains("cache.test/agent belongs to an upstream"), "{failure}");
+}
+
+#[tokio::test]
 async fn retention_and_immutability_know_the_same_ranges() {
     let vendor = vendor().await;
     let (node, client) = (&vendor.nodes[0], vendor.client());

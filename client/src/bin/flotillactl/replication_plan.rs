@@ -56,7 +56,11 @@ impl Plan {
                 requests.push((name, PlanReplication { rule: None, settings: Some(settings), password }));
             }
         }
-        ensure!(!requests.is_empty(), "{} has no such rule", file.display());
+        ensure!(
+            !requests.is_empty(),
+            "the file has no rule{}",
+            self.rule.map(|name| format!(" {name}")).unwrap_or_default()
+        );
         Ok(requests)
     }
 }

@@ -12,11 +12,16 @@ use tokio::time::timeout;
 const NAME: &str = "overwrite-test";
 const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Writes a new object, replaces it and deletes it. Returns a message for operators if the store rejects the second write.
+/// Writes a new object, replaces it, and deletes it if `may_delete`. Returns a message for operators if the store rejects the
+/// second write.
 ///
 /// # Errors
 /// If the test shows nothing, for example because the credentials are read-only.
-pub(crate) async fn overwrite_refusal(store: &dyn BlobStore, place: &Place) -> anyhow::Result<Option<String>> {
+pub(crate) async fn overwrite_refusal(
+    store: &dyn BlobStore,
+    place: &Place,
+    may_delete: bool,
+) -> anyhow::Result<Option<String>> {
     // Only a directory supports hard links. It replaces the marker by a rename.
     if store.links() {
         return Ok(None);
@@ -27,7 +32,9 @@ pub(crate) async fn overwrite_refusal(store: &dyn BlobStore, place: &Place) -> a
     write::object(store, key.clone(), vec!["first".into()]).await?;
     // The length differs, or the driver would take the first object for the result of a failed write.
     let replaced = write::object(store, key.clone(), vec!["second".into()]).await;
-    _ = timeout(DELETE_TIMEOUT, store.delete(vec![key])).await;
+    if may_delete {
+        _ = timeout(DELETE_TIMEOUT, store.delete(vec![key])).await;
+    }
 
     let Err(error) = replaced else { return Ok(None) };
     let Some(Error::Refused { context, .. }) = error.downcast_ref::<Error>() else { return Err(error) };

@@ -35,7 +35,7 @@ impl Node {
                     warned.warn(|| format!("a trial write failed, and is repeated: {failure}"));
                 } else {
                     if overwrite_test.is_none() {
-                        overwrite_test = overwrite_refusal(&*blobs, &place).await.ok();
+                        overwrite_test = overwrite_refusal(&*blobs, &place, true).await.ok();
                     }
                     let problem = match &overwrite_test {
                         Some(Some(refusal)) => refusal.clone(),

@@ -378,8 +378,10 @@ async fn run_drill(
     let Verification { differences, differences_all, suspects, blobs, bytes, .. } = found;
     notes.extend(refusal);
     if options.record && wanted.is_latest() {
+        // With `backup.deletedelay: never`, the second store gets no request to delete.
+        let may_delete = !options.second || config.second_store.as_ref().is_some_and(|it| it.delete_delay.is_some());
         // A drill also works with credentials that can only read. It then says that it could not record its result.
-        notes.extend(overwrite_refusal(&*store, &source.archive.place).await.unwrap_or_default());
+        notes.extend(overwrite_refusal(&*store, &source.archive.place, may_delete).await.unwrap_or_default());
     }
     let age = clock::wall_ms().saturating_sub(reached.wall_ms) / 1_000;
     if wanted.is_latest() && age > OUTDATED_SECONDS {

@@ -81,7 +81,15 @@ impl BucketSite {
     async fn check(&self, facts: &Facts) {
         let registry = &self.registry;
         for (command, released) in &facts.outputs {
-            reports::assert_includes(&registry.ask(command).await, released, &format!("{command}: "));
+            let mut present = registry.ask(command).await;
+            if command.starts_with("namespace show") {
+                // The text now repeats the owners and the quota, which are also compared as fields.
+                let lines = present["text"].as_str().unwrap().split_inclusive('\n');
+                let others: String =
+                    lines.filter(|line| !line.starts_with("owners:") && !line.starts_with("quota:")).collect();
+                present["text"] = others.into();
+            }
+            reports::assert_includes(&present, released, &format!("{command}: "));
         }
         let policy_history = call_as_admin(registry, "GetPolicyHistory", json!({})).await;
         reports::assert_includes(&policy_history, &facts.policy_history, "policy history: ");

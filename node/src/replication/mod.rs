@@ -121,7 +121,8 @@ impl Replication {
         }
         let Ok(view) = self.metadata.view() else { return Vec::new() };
         let problem = |rule: flotilla_proto::admin::replication::Rule| {
-            let problem = rule.problem.filter(|_| self.has(&rule.name))?;
+            let problem =
+                rule.problem.filter(|problem| self.has(&rule.name) || problem == report::FAILOVER_RULE_IS_MISSING)?;
             Some(format!("replication {}: {problem}", rule.name))
         };
         let sites = homes::describe(&view).unwrap_or_default().into_iter();

@@ -25,6 +25,9 @@ pub(crate) struct Metrics(pub Arc<dyn MetadataStore>);
 /// Time without a recorded check of another Flotilla after which a rule is not up to date.
 const PROOF_LIFE_MS: u64 = 300_000;
 
+pub(super) const FAILOVER_RULE_IS_MISSING: &str = "the failover rule does not run, because it is missing from the leader's \
+                                                   configuration: restore it, or run flotillactl replication forget";
+
 fn item(stored: wire::TaskChange) -> Option<Item> {
     let name = Job::of(&stored)?.to_string();
     let task = stored.task.filter(|task| !task.reason.is_empty())?;
@@ -44,12 +47,16 @@ pub(crate) fn differences(view: &View, rule: &str) -> Result<Vec<Item>, metadata
 /// The state of the rules that the leader runs. The record of a removed rule stays for a while, in case the rule returns.
 pub(crate) fn describe(view: &View) -> Result<Vec<Rule>, metadata::Error> {
     let (mono, last) = (view.mono()?, view.event_state()?.unwrap_or_default().last);
-    let describe = |(name, record): (String, _)| {
+    let mut rules = Vec::new();
+    for (name, record) in view.replications()? {
         let pairing = view.pairing(&name)?.unwrap_or_default();
-        Ok(rule(name, record, &pairing, mono, last))
-    };
-    let is_removed = |record: &wire::Replication| record.progress.as_ref().is_some_and(|progress| progress.orphaned);
-    view.replications()?.into_iter().filter(|(_, record)| !is_removed(record)).map(describe).collect()
+        let is_removed = record.progress.as_ref().is_some_and(|progress| progress.orphaned);
+        // Without its rule, a standby falls behind, and nothing else at this site would say so.
+        if !is_removed || pairing.failover {
+            rules.push(rule(name, record, &pairing, mono, last));
+        }
+    }
+    Ok(rules)
 }
 
 fn rule(rule: String, record: wire::Replication, pairing: &wire::Pairing, mono: u64, last_event: u64) -> Rule {
@@ -73,12 +80,14 @@ fn rule(rule: String, record: wire::Replication, pairing: &wire::Pairing, mono: 
             let next = format!("correct it at the source, or run flotillactl replication run {rule} --overwrite");
             first("held").map(|first| format!("{held} held, for example {first}; {next}"))
         });
+    let problem = if progress.orphaned { Some(FAILOVER_RULE_IS_MISSING.to_owned()) } else { problem };
     // The leader has not stored yet what the last events and orders mean.
     let is_unread =
         progress.direction == "to" && progress.cursor != last_event || progress.followed.unwrap_or_default() != orders;
     let is_stale =
         !pairing.peer().is_empty() && progress.compared_wall > 0 && mono > progress.compared_mono + PROOF_LIFE_MS;
-    let is_unproven = is_unread || is_stale || progress.unproven || progress.epoch != pairing.epoch;
+    let is_unproven =
+        is_unread || is_stale || progress.orphaned || progress.unproven || progress.epoch != pairing.epoch;
     let oldest_mono = oldest_mono.into_iter().chain(is_stale.then_some(progress.compared_mono)).min();
     let follows = pairing.failover && !metadata::state::sites::is_home(pairing);
     Rule {

@@ -15,12 +15,14 @@ async fn fill(client: &Client, repository: &str) -> Vec<String> {
     tags
 }
 
-/// A proxy that holds the requests with this method for manifests by digest, until those of all images have arrived.
+/// A proxy that holds the requests with this method for manifests by digest, until those of all images have arrived. The first
+/// download passes: a client sends it alone, to learn if the registry has quota left.
 async fn gate(node: &Node, method: Method) -> Mock {
     let (address, arrived) = (node.http.clone(), Arc::new(watch::Sender::new(0)));
     let answer = move |asked: Asked| {
         let is_held = asked.method() == method && asked.uri().path().contains("/manifests/sha256:");
         arrived.send_modify(|count| *count += usize::from(is_held));
+        let is_held = is_held && (method != Method::GET || *arrived.borrow() > 1);
         let (address, mut count) = (address.clone(), arrived.subscribe());
         async move {
             count.wait_for(|count| !is_held || *count >= IMAGES).await.unwrap();

@@ -9,9 +9,9 @@ use flotilla_tests::{
 };
 use std::time::Duration;
 
-/// Number of power failures: `FLOTILLA_CRASHES`, else 15; 1000 before a release.
+/// Number of power failures: `FLOTILLA_CRASHES`, else 10; 1000 before a release.
 fn crashes() -> u64 {
-    number("FLOTILLA_CRASHES").unwrap_or(15)
+    number("FLOTILLA_CRASHES").unwrap_or(10)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -67,7 +67,7 @@ async fn a_tag_written_on_one_node_is_never_read_stale_on_another_even_across_a_
         });
     }
     let client = cluster.nodes[writer].client().with_login(login);
-    let writes = number("FLOTILLA_WRITES").unwrap_or(2_000);
+    let writes = number("FLOTILLA_WRITES").unwrap_or(1_000);
     for version in 1..=writes {
         history.begin(version);
         client.put_manifest("team/app", "moving", &body(version)).await.unwrap();

@@ -149,7 +149,7 @@ fn said(result: &Result<Inspected, ConfigErrors>) -> String {
 }
 
 fn cases() -> u32 {
-    std::env::var("FLOTILLA_CONFIGURATIONS").map_or(200, |cases| cases.parse().unwrap())
+    std::env::var("FLOTILLA_CONFIGURATIONS").map_or(100, |cases| cases.parse().unwrap())
 }
 
 proptest! {

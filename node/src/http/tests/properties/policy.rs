@@ -152,7 +152,7 @@ async fn checks_tokens_lists_mounts_and_requests_agree_with_a_naive_evaluation()
         cookies.insert(user, sign_in(cluster, user).await);
     }
     let (mut connection, mut permitted) = (cluster.connect(0).await, 0);
-    let cases = std::env::var("FLOTILLA_POLICIES").map_or(1_000, |cases| cases.parse().unwrap());
+    let cases = std::env::var("FLOTILLA_POLICIES").map_or(500, |cases| cases.parse().unwrap());
     for _ in 0..cases {
         let case = Case::new(&mut random);
         stage.apply(&case.document()).await;

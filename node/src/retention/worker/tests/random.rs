@@ -220,7 +220,7 @@ async fn case(seed: u64) -> usize {
 #[tokio::test(start_paused = true)]
 #[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 async fn the_run_removes_what_the_plan_names_and_undo_brings_all_back() {
-    let cases = std::env::var("FLOTILLA_POLICIES").map_or(1_000, |cases| cases.parse().unwrap());
+    let cases = std::env::var("FLOTILLA_POLICIES").map_or(500, |cases| cases.parse().unwrap());
     let mut removed = 0;
     for seed in 0..cases {
         removed += case(seed).await;

@@ -21,8 +21,11 @@ pub mod units;
 #[path = "../../../proto/src/pattern.rs"]
 pub mod pattern;
 
+#[path = "../../../proto/src/tag_pattern.rs"]
+pub mod tag_pattern;
+
 mod stubs;
-use stubs::{ByteStream, checksums, folder, tree};
+use stubs::{ByteStream, checksums, folder, http, tree};
 pub use stubs::{admin, harbor, metadata, wire};
 
 #[path = "../../../client/src/harbor/translate/patterns.rs"]

@@ -39,6 +39,13 @@ pub mod harbor {
     }
 }
 
+pub(crate) mod http {
+    /// In place of rustls, which decides if the text has a certificate.
+    pub(crate) fn tls_config(authorities: Option<&[u8]>) -> Result<(), ()> {
+        authorities.filter(|pem| pem.ends_with(b"-----END CERTIFICATE-----")).map(drop).ok_or(())
+    }
+}
+
 pub mod metadata {
     pub const ENDPOINTS_MAX: usize = 100;
 }

@@ -19,11 +19,13 @@ const SHORT: &str =
 
 /// Loses two disks of a new cluster, and recovers it from the third.
 async fn recover_from_one_disk(mut cluster: Cluster) {
+    // Any two disks confirm a push. With one node down, the disk that survives is always one of them.
+    cluster.nodes[2].stop().await.unwrap();
     let mut images = Vec::new();
     for tag in ["v1", "v2", "v3"] {
         images.push((tag, cluster.nodes[0].client().push_image("team/app", tag, tag).await.unwrap()));
     }
-    for node in &mut cluster.nodes {
+    for node in &mut cluster.nodes[..2] {
         node.kill();
     }
     for lost in [1, 2] {

@@ -6,6 +6,7 @@
 //! the field acts at once.
 
 use super::Frame;
+use crate::ui::form_id;
 use maud::{Markup, html};
 
 /// Name of the field. Its lines are the label of the button, the question, and the consequences.
@@ -37,6 +38,7 @@ pub(crate) fn page(frame: &Frame, action: &str, question: &str, fields: &[(Strin
 
     let content = html! {
         form.card.question method="post" action=(frame.path(action)) {
+            (form_id::field())
             h1 { (title) }
             @for line in lines { p { (line) } }
             @for (name, value) in fields { input type="hidden" name=(name) value=(value); }

@@ -5,6 +5,7 @@ use super::{
     frame::label,
     words::{count, size, until},
 };
+use crate::ui::form_id;
 use flotilla_client::words::short;
 use flotilla_proto::browse::{Deletion, Doomed};
 use maud::{Markup, html};
@@ -71,6 +72,7 @@ pub(crate) fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> 
     };
     let content = html! {
         form.card.question id="deletion" method="post" action=(frame.path(&format!("-/delete/{repository}"))) {
+            (form_id::field())
             h1 { (title) }
             @if let [image] = deletion.images.as_slice() { p.soft { "Image " code { (short(&image.digest)) } } }
             @for image in deletion.images.iter().filter(|image| !image.runs.is_empty()) {

@@ -7,6 +7,7 @@ use super::{
     words::{ago, by, count, number, pull, quota_size, short, size, until, usage_size},
 };
 use crate::browse::Selection;
+use crate::ui::form_id;
 use flotilla_client::words::shell_word;
 use flotilla_proto::browse::{Client, Holders, Images, Marks, Order, Place, Repositories, Repository, Summary, Trash};
 use maud::{Markup, html};
@@ -360,6 +361,7 @@ pub(crate) fn trash(frame: &Frame, selection: &Selection, list: &Trash) -> Marku
         } @else {
             p.text.soft { "Restoring a tag also restores its image. Restoring an image also restores the tags deleted with it." }
             form method="post" action=(frame.path(&format!("-/undelete/{name}"))) {
+                (form_id::field())
                 ul.plain { @for item in &list.items { li {
                     @let label = label(item.tag.as_deref(), &item.digest);
                     div {

@@ -5,6 +5,7 @@ use super::{
     frame::command,
     words::{ago, duration, until},
 };
+use crate::ui::form_id;
 use flotilla_client::words::shell_word;
 use flotilla_proto::admin::access::{Login, LoginKind, Logins};
 use maud::{Markup, html};
@@ -21,6 +22,7 @@ pub(crate) fn page(frame: &Frame, list: &Logins, groups: &[String], own: Option<
             ul.card.plain { @for login in &list.logins { (row(frame, login, own == Some(&login.id))) } }
             div.stack {
                 form.card method="post" action=(frame.path(PATH)) {
+                    (form_id::field())
                     h2 { "CLI login" }
                     div.text {
                         p { "Generate a login command for docker, podman or skopeo. No password is required." }
@@ -29,6 +31,7 @@ pub(crate) fn page(frame: &Frame, list: &Logins, groups: &[String], own: Option<
                 }
                 @if frame.manages && frame.has_api {
                     form.card method="post" action=(frame.path(PATH)) {
+                        (form_id::field())
                         h2 { "API access" }
                         div.text {
                             p { "Generate a password that scripts can use to manage your robot accounts. It expires in one hour." }
@@ -58,6 +61,7 @@ fn row(frame: &Frame, login: &Login, is_own: bool) -> Markup {
         }
         @if !is_own {
             form method="post" action=(frame.path(&format!("{PATH}/end"))) {
+                (form_id::field())
                 input type="hidden" name="id" value=(login.id);
                 (confirmation::button("Revoke", &format!("Revoke the login {id}?"), "Any client that uses it must log in again."))
             }

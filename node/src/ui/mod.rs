@@ -16,6 +16,7 @@ mod charts;
 pub(crate) mod cluster;
 pub(crate) mod confirmation;
 pub(crate) mod findings;
+pub(crate) mod form_id;
 pub(crate) mod forms;
 mod frame;
 pub(crate) mod image;

@@ -1,6 +1,7 @@
 //! The page on which a local user chooses a password.
 
 use super::Frame;
+use crate::ui::form_id;
 use maud::{Markup, html};
 
 /// Its path after `/ui/`.
@@ -10,6 +11,7 @@ pub(crate) const PATH: &str = "-/password";
 pub(crate) fn form(frame: &Frame, user: &str, failure: Option<&str>) -> Markup {
     let content = html! {
         form.card.question method="post" action=(frame.query(PATH, &[("next", &frame.here)])) {
+            (form_id::field())
             h1 { "Choose a new password" }
             @if let Some(failure) = failure { p.note.bad role="alert" { (failure) } }
             label {

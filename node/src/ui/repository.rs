@@ -6,6 +6,7 @@ use super::{
     lists, markdown,
     words::{count, sentence, short, size, until},
 };
+use crate::ui::form_id;
 use flotilla_client::text::visible;
 use flotilla_proto::{
     admin::{
@@ -35,6 +36,7 @@ pub(crate) fn about(
         }
         @if frame.pushes || typed.is_some() {
             form.text method="post" action=(frame.path(&page)) {
+                (form_id::field())
                 (alert(frame, failure))
                 details open[typed.is_some()] {
                     summary { "Edit description" }
@@ -58,6 +60,7 @@ pub(crate) fn about(
 fn question(frame: &Frame, title: &str, action: &str, back: &str, fields: &Markup, button: &Markup) -> Markup {
     let content = html! {
         form.card.question method="post" action=(frame.path(action)) {
+            (form_id::field())
             h1 { (title) }
             (fields)
             div.buttons { a.btn href=(frame.path(back)) { "Cancel" } (button) }

@@ -5,6 +5,7 @@ use super::{
     frame::command,
     words::{ago, sentence, until},
 };
+use crate::ui::form_id;
 use flotilla_client::words::shell_word;
 use flotilla_proto::admin::access::{CreateRobot, Credentials, LIFE, OVERLAP, Robot, Robots};
 use maud::{Markup, html};
@@ -57,6 +58,7 @@ pub(crate) fn edit_form(frame: &Frame, name: &str, allow: &[String], failure: Op
     let title = format!("Permissions for {name}");
     let content = html! {
         form.card.question method="post" action=(frame.path(&format!("{PATH}/edit"))) {
+            (form_id::field())
             h1 { (title) }
             @if let Some(failure) = failure { p.note.bad role="alert" { "The change failed: " (failure) "." } }
             input type="hidden" name="name" value=(name);
@@ -98,6 +100,7 @@ pub(super) fn creation(frame: &Frame, managed: &[String], typed: &CreateRobot) -
 
     html! {
         form.card method="post" action=(frame.path(PATH)) {
+            (form_id::field())
             h2 { "New robot account" }
             div.text {
                 label { "Name" input type="text" name="name" value=(typed.name) placeholder="ci" spellcheck="false" required; }
@@ -156,6 +159,7 @@ pub(super) fn row(frame: &Frame, robot: &Robot) -> Markup {
         }
         @for (action, text) in [("rotate", "Rotate secret"), ("delete", "Delete")].into_iter().filter(|_| frame.manages) {
             form method="post" action=(frame.path(&format!("{PATH}/{action}"))) {
+                (form_id::field())
                 button.btn.remove[action == "delete"] name="name" value=(robot.full_name()) aria-label={ (text) ": " (robot.name) } { (text) }
             }
         }
@@ -193,6 +197,7 @@ pub(crate) fn deletion(frame: &Frame, name: &str) -> Markup {
 fn question(frame: &Frame, title: &str, (action, button): (&str, &str), name: &str, fields: &Markup) -> Markup {
     let content = html! {
         form.card.question method="post" action=(frame.path(&format!("{PATH}/{action}"))) {
+            (form_id::field())
             h1 { (title) }
             input type="hidden" name="name" value=(name);
             (fields)

@@ -14,6 +14,7 @@ use super::{
     Frame,
     frame::{alert, tab},
 };
+use crate::ui::form_id;
 use maud::{Markup, html};
 use std::collections::HashMap;
 
@@ -105,6 +106,7 @@ impl AdminPage<'_> {
     fn form(&self, class: &str, hidden: &[(&str, &str)], content: &Markup) -> Markup {
         html! { @if self.edits {
             form class=(class) method="post" action=(self.link(&[])) {
+                (form_id::field())
                 @for (name, value) in hidden { input type="hidden" name=(name) value=(value); }
                 (content)
             }

@@ -4,6 +4,7 @@ use super::{
     Tab, presets,
     sections::{self, Kind, ROLES, Section},
 };
+use crate::ui::form_id;
 use crate::{auth::plan::DocumentPlan, ui::Frame, warning::Warning};
 use flotilla_proto::admin::access::ValidationError;
 use maud::{Markup, html};
@@ -200,6 +201,7 @@ pub(crate) fn preview(frame: &Frame, page: &str, form: &Form, plan: &DocumentPla
         div.head { div { h1 { "Preview" } p.facts { "No changes have been applied yet." } } }
         @if form.users().contains(&"$all") { p.note.warn { "Everyone who can reach the registry will be able to pull these images." } }
         form.stack method="post" action=(frame.path(page)) {
+            (form_id::field())
             (crate::ui::plan::effects(frame, plan))
             @for (name, value) in &form.0 { input type="hidden" name=(name) value=(value); }
             div.buttons {

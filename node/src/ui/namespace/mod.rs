@@ -16,6 +16,7 @@ use super::{
     frame::{alert, quota_warning, tab},
     words::{ago, quota_size, usage_size},
 };
+use crate::ui::form_id;
 use crate::ui::words::managed_notice;
 use flotilla_proto::admin::{
     access::Robot,
@@ -133,6 +134,7 @@ impl Page<'_> {
         let stored = self.settings.document["contact"].as_str().unwrap_or_default();
         html! {
             form.card id="contact" method="post" action=(self.path()) {
+                (form_id::field())
                 h2 { "Contact" }
                 div.text {
                     input type="hidden" name="action" value="contact";
@@ -162,6 +164,7 @@ impl Page<'_> {
         html! {
             @if self.edits {
                 form method="post" action=(self.path()) {
+                    (form_id::field())
                     @for (name, value) in fields { input type="hidden" name=(name) value=(value); }
                     (button)
                 }

@@ -1,6 +1,7 @@
 //! The lists of a document, each with the form that adds to it. The names of the fields are the keys of the document.
 
 use super::{Page, Tab, presets};
+use crate::ui::form_id;
 use crate::{
     auth::document::Item,
     ui::{confirmation, sentences},
@@ -298,6 +299,7 @@ impl Page<'_> {
                 } }
                 @if self.edits {
                     form.card id=(section.id) method="post" action=(self.path()) {
+                        (form_id::field())
                         h2 { @if edited.is_some() { "Edit" } @else { (section.form_title) } }
                         @if is_retention && edited.is_none() { (presets::choices(&self.path(), self.form.get("preset"))) }
                         div.text.columns[is_retention] {

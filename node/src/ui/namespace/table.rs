@@ -1,6 +1,7 @@
 //! The table of namespaces, and an admin's form for a new one.
 
 use super::{PATH, Tab};
+use crate::ui::form_id;
 use crate::ui::{
     Frame,
     admin::Section,
@@ -89,6 +90,7 @@ pub(in crate::ui) fn quota_bar(usage: &NamespaceUsage) -> Markup {
 fn creation_form(frame: &Frame, typed: &CreateNamespace) -> Markup {
     html! {
         form.card id="create" method="post" action=(frame.path(PATH)) {
+            (form_id::field())
             h2 { "New namespace" }
             div.text {
                 label { "Name" input type="text" name="namespace" value=(typed.namespace) autocapitalize="none" spellcheck="false" required; }

@@ -1,5 +1,6 @@
 //! The form for a new webhook. It is shown from, and read into, one value, so no field can be left out on the way.
 
+use crate::ui::form_id;
 use flotilla_proto::admin::{
     access::Password,
     namespaces::{AddWebhook, EVENTS, HarborFormat},
@@ -77,6 +78,7 @@ impl WebhookForm {
         let Self { name, url, authorization, format, events } = self;
         html! {
             form.card id="webhook" method="post" action=(page) {
+                (form_id::field())
                 h2 { "New webhook" }
                 div.text {
                     input type="hidden" name="action" value=(Self::ACTION);

@@ -4,7 +4,7 @@ use super::{
     Answer, Frame,
     frame::command,
     sentences,
-    words::{ago, count, duration, number, size},
+    words::{ago, count, duration, message, number, size},
 };
 use flotilla_proto::{
     admin::{
@@ -208,10 +208,10 @@ pub(crate) fn page(frame: &Frame, cluster: &Cluster) -> Markup {
                     (periods(frame, &cluster.queues))
                 }
                 div.stack {
-                    section.card { h2 { "Deleted in the last 24 hours" } p.text {
+                    section.card { h2 { "Counted by the circuit breaker" } p.text {
                         (size(cluster.freed_in_a_day))
-                        small { "including data still in the trash" }
-                        @if cluster.freed_limit < u64::MAX { small { "pauses automatically at " (size(cluster.freed_limit)) } }
+                        small { "deleted or moved to the trash within 24 hours; resuming garbage collection resets this count" }
+                        @if cluster.freed_limit < u64::MAX { small { "garbage collection pauses automatically at " (size(cluster.freed_limit)) } }
                     } }
                     section.card { h2 { "Commands" } div.text {
                         p.soft { "Run on any node as an operator:" }
@@ -243,7 +243,7 @@ pub(super) fn replication(rule: &Rule, controls: &Markup) -> Markup {
                     @if let Some(compared) = rule.compared { "; last compared " (ago(compared)) }
                     @if let Some(oldest) = rule.oldest { "; oldest pending item queued " (ago(oldest)) }
                 }
-                @if let Some(problem) = &rule.problem { p.note.warn { (problem) } }
+                @if let Some(problem) = &rule.problem { p.note.warn { (message(problem)) } }
                 @for item in &rule.items { p { code { (item.name) } small { (item.state) ": " (item.reason) } } }
                 (controls)
             }
@@ -262,7 +262,7 @@ pub(super) fn site(site: &Site) -> Markup {
                     @if let Some(account) = &site.account { "; paired by " code { (account) } }
                     @if let Some(heard) = site.heard { "; last recorded contact from the other site " (ago(heard)) }
                 }
-                @if let Some(problem) = &site.problem { p.note.warn { (problem) } }
+                @if let Some(problem) = &site.problem { p.note.warn { (message(problem)) } }
                 @if site.role == "standby" { (command(&format!("flotillactl replication takeover {}", site.id))) }
             }
         }

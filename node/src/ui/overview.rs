@@ -6,7 +6,7 @@ use super::{
     findings,
     namespace::table::{growth, quota_bar},
     ranking, sample_history, sentences,
-    words::{ago, count, number, sentence, size},
+    words::{ago, count, message, number, sentence, size},
 };
 use flotilla_client::findings::gaps;
 use flotilla_proto::{
@@ -72,7 +72,7 @@ fn health(frame: &Frame, Health { status, backups, replication }: &Health) -> Ma
                 b { (sentences::message(frame, &sentence(&problem.text))) } br; "Next step: " (sentences::message(frame, &problem.next_step))
             }
         }
-        @if let Some(failure) = &backups.failure { p.note.warn { "Backup status is unavailable: " (failure) } }
+        @if let Some(failure) = &backups.failure { p.note.warn { "Backup status is unavailable: " (message(failure)) } }
         section.card {
             h2 {
                 "Health "

@@ -64,16 +64,21 @@ impl Registry {
         Err(metadata::Error::Overloaded.into())
     }
 
-    /// Fails if a push could not set this tag now. Returns true if it points to another image.
-    pub(crate) async fn would_move(&self, grant: &Grant<Push>, tag: &Tag, digest: Digest) -> Result<bool, Error> {
+    /// Fails if a push could not set this tag now. Returns the image that it points to, if that is another one.
+    pub(crate) async fn would_replace(
+        &self,
+        grant: &Grant<Push>,
+        tag: &Tag,
+        digest: Digest,
+    ) -> Result<Option<Digest>, Error> {
         check_right(grant, tag.as_str())?;
         let view = self.view().await?;
-        let Some(repository) = view.repository(grant.repository())? else { return Ok(false) };
-        let moves = view.tag(repository.id, tag)?.is_some_and(|target| target.digest != digest);
-        if moves {
+        let Some(repository) = view.repository(grant.repository())? else { return Ok(None) };
+        let replaced = view.tag(repository.id, tag)?.map(|target| target.digest).filter(|present| *present != digest);
+        if replaced.is_some() {
             check_tag(&view, &*self.rules(&view, grant.repository().as_str())?, grant, tag.as_str())?;
         }
-        Ok(moves)
+        Ok(replaced)
     }
 
     /// `None` if no rule limits the command. No barrier is needed, except before a refusal: apply notices an old state.

@@ -195,7 +195,13 @@ impl Target for Local {
         document: &Document,
         tagging: Option<Tagging<'_>>,
     ) -> Result<(), Error> {
-        let is_free = |present: Option<&Digest>| present.is_none_or(|present| *present == document.digest);
+        let may_overwrite = |present: Digest| match &self.authority {
+            Authority::Promotion(promotion) => promotion.overwrite.allows(present),
+            Authority::Rule(..) => false,
+        };
+        let is_free = |present: Option<&Digest>| {
+            present.is_none_or(|present| *present == document.digest || may_overwrite(*present))
+        };
         let condition = tagging.filter(|tagging| tagging.if_absent).map(|_| &is_free as registry::Condition<'_>);
         self.put_manifest_if(repository, document, tagging, condition).await
     }

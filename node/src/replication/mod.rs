@@ -45,7 +45,7 @@ mod versions;
 
 pub(crate) use cache::CacheUse;
 pub(crate) use dry_run::dry_run;
-pub(crate) use promotion::Promotion;
+pub(crate) use promotion::{Overwrite, Promotion};
 pub(crate) use report::differences;
 pub(crate) use report::{Metrics, describe, steer};
 pub(crate) use review::PairingReview;

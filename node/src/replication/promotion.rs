@@ -7,7 +7,6 @@ use crate::{
     registry::{Error, Objection, Registry},
 };
 use flotilla_client::transfer::{self, Copier, Route, Tagging};
-use flotilla_proto::admin::Refused;
 use flotilla_proto::oci::{Digest, Tag};
 
 pub(crate) struct Promotion {
@@ -15,29 +14,41 @@ pub(crate) struct Promotion {
     pub(crate) to: Grant<Push>,
     /// Set if the trust rules of the source bind the caller.
     pub(crate) caller: Option<(Policy, Caller)>,
+    pub(crate) overwrite: Overwrite,
+}
+
+/// The images from which a promotion may take the tag.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Overwrite {
+    Never,
+    Only(Digest),
+    Always,
+}
+
+impl Overwrite {
+    pub(super) fn allows(self, present: Digest) -> bool {
+        self == Self::Always || self == Self::Only(present)
+    }
 }
 
 impl Promotion {
-    pub(crate) async fn run(self, registry: &Registry, digest: Digest, tag: &Tag, replaces: bool) -> Result<(), Error> {
+    /// Fails with [`Error::PreconditionFailed`] if the tag points to an image that it may not be taken from.
+    pub(crate) async fn run(self, registry: &Registry, digest: Digest, tag: &Tag) -> Result<(), Error> {
         let from = &self.from.repository().clone();
         let to = &self.to.repository().clone();
-        let taken = || {
-            Error::Refused(Refused::AlreadyExists(format!(
-                "{to}:{tag} points to another image: choose another tag, or set the option `replace`"
-            )))
-        };
+
         // The tag is the last step of a copy. After its refusal, the image would stay in a repository that may be public.
-        if registry.would_move(&self.to, tag, digest).await? && !replaces {
-            return Err(taken());
+        let replaced = registry.would_replace(&self.to, tag, digest).await?;
+        if replaced.is_some_and(|present| !self.overwrite.allows(present)) {
+            return Err(Error::PreconditionFailed);
         }
+
+        let tagging = Tagging { tag, if_absent: self.overwrite != Overwrite::Always, pushed: None };
         let local = &Local::promoting(registry.clone(), self);
         let route = Route { source: local, from, target: local, to, is_within: true, keeps_time: false };
-        match Copier::new(None)
-            .copy(route, digest, Some(Tagging { tag, if_absent: !replaces, pushed: None }), None)
-            .await
-        {
+        match Copier::new(None).copy(route, digest, Some(tagging), None).await {
             Ok(_) => Ok(()),
-            Err(transfer::Error::Taken) => Err(taken()),
+            Err(transfer::Error::Taken) => Err(Error::PreconditionFailed),
             Err(transfer::Error::Other(cause)) => {
                 Err(cause.downcast().map_or_else(|other| Error::Internal(other.to_string()), |own| *own))
             }

@@ -4,44 +4,45 @@ use super::{
     Frame,
     frame::alert,
     lists, markdown,
-    words::{count, sentence, short, size, until},
+    words::{ago, by, count, sentence, short, size, until},
 };
 use crate::ui::form_id;
 use flotilla_client::text::visible;
 use flotilla_proto::{
     admin::{
-        repositories::{Chart, Description},
+        repositories::{Chart, Description, RepositoryContent},
         retention::{DeletedRepository, Rollback},
     },
     browse::Repository,
-    oci::Digest,
+    oci::{Digest, RepositoryName, Tag},
 };
 use maud::{Markup, html};
 
-/// `typed` is the text that could not be saved.
+/// `draft` is the text that could not be saved, with the version that it would replace.
 pub(crate) fn about(
     frame: &Frame,
     repository: &Repository,
     description: &Description,
-    typed: Option<&str>,
+    draft: Option<&Description>,
     failure: Option<&str>,
 ) -> Markup {
     let name = &repository.name;
     let page = format!("-/about/{name}");
+    let edited = draft.unwrap_or(description);
     let content = html! {
         @if description.text.trim().is_empty() {
             p.text.soft { "This repository has no description." }
         } @else {
             (markdown::render(&description.text))
         }
-        @if frame.pushes || typed.is_some() {
+        @if frame.pushes || draft.is_some() {
             form.text method="post" action=(frame.path(&page)) {
                 (form_id::field())
                 (alert(frame, failure))
-                details open[typed.is_some()] {
+                details open[draft.is_some()] {
                     summary { "Edit description" }
-                    input type="hidden" name="version" value=(description.version);
-                    label { "Markdown" textarea name="text" rows="12" { "\n" (typed.unwrap_or(&description.text)) } }
+                    input type="hidden" name="version" value=(edited.version);
+                    label { "Markdown" textarea name="text" rows="12" { "\n" (edited.text) } }
                     button.btn.main { "Save" }
                 }
             }
@@ -69,13 +70,39 @@ fn question(frame: &Frame, title: &str, action: &str, back: &str, fields: &Marku
     frame.page(title, &content)
 }
 
-pub(crate) fn deletion(frame: &Frame, repository: &Repository, runs: bool, failure: Option<&str>) -> Markup {
+/// The content of the question about the deletion of a repository.
+pub(crate) struct DeletionQuestion {
+    pub(crate) repository: Repository,
+    /// True if some of its images are reported as running.
+    pub(crate) runs: bool,
+    /// Set if the question is asked again.
+    pub(crate) shown_before: Option<RepositoryContent>,
+    pub(crate) typed_name: String,
+}
+
+pub(crate) fn deletion(frame: &Frame, asked: &DeletionQuestion, failure: Option<&str>) -> Markup {
+    let DeletionQuestion { repository, runs, shown_before, typed_name } = asked;
     let name = &repository.name;
+    let content = RepositoryContent::from(repository);
+    let figures = |content: &RepositoryContent| format!("{}, {}", count(content.tags, "tag"), size(content.size));
     let fields = html! {
         (alert(frame, failure))
-        @if runs { p.note.bad { "Images from this repository are running. New containers may fail to start." } }
-        p { "The repository (" (count(repository.tags, "tag")) ", " (size(repository.size)) ") is moved to the trash. Pulls fail immediately." }
-        label { "Type the repository name to confirm" input type="text" name="name" autocomplete="off" spellcheck="false" required; }
+        @if let Some(before) = shown_before.filter(|before| *before != content) {
+            p.note.warn {
+                "Before: " (figures(&before)) ". Now: " (figures(&content)) ". "
+                "Last push: " (ago(content.pushed)) " by " (visible(&by(&repository.pushed))) ". "
+                a href=(frame.path(name)) { "Review its tags" } "."
+            }
+        }
+        @if *runs { p.note.bad { "Images from this repository are running. New containers may fail to start." } }
+        p { "The repository (" (figures(&content)) ") is moved to the trash. Pulls fail immediately." }
+        @for (field, value) in [("tags", content.tags), ("size", content.size), ("pushed", content.pushed.0)] {
+            input type="hidden" name=(field) value=(value);
+        }
+        label {
+            "Type the repository name to confirm"
+            input type="text" name="name" value=(typed_name) autocomplete="off" spellcheck="false" required;
+        }
     };
     question(
         frame,
@@ -87,9 +114,9 @@ pub(crate) fn deletion(frame: &Frame, repository: &Repository, runs: bool, failu
     )
 }
 
-pub(crate) fn deleted(frame: &Frame, deleted: &DeletedRepository) -> Markup {
+pub(crate) fn deleted(frame: &Frame, deleted: &DeletedRepository, failure: Option<&str>) -> Markup {
     let name = &deleted.name;
-    let fields = html! { p { "You can restore it within " (until(deleted.until)) "." } };
+    let fields = html! { (alert(frame, failure)) p { "You can restore it within " (until(deleted.until)) "." } };
     question(
         frame,
         &format!("{name} was deleted"),
@@ -109,15 +136,55 @@ pub(crate) struct NewTag {
     pub(crate) replace: bool,
     /// Set if the image would be blocked there. Sending the same target again confirms it.
     pub(crate) warning: Option<String>,
+    /// The digest of another image that has the tag. Only that image is replaced when the same target is sent again.
+    pub(crate) present: Option<String>,
+}
+
+impl NewTag {
+    pub(crate) fn target(&self) -> String {
+        format!("{}:{}", self.repository, self.tag)
+    }
+
+    /// The first mistake in the fields. `own_host` is the address of this registry.
+    pub(crate) fn mistake(&self, own_host: &str) -> Option<String> {
+        let repository = self.repository.as_str();
+
+        // Without a port, a host is also a valid start of a name. So only the registry's own host is recognized then.
+        let without_scheme = repository.split_once("://").map_or(repository, |(_, rest)| rest);
+        if let Some((first, rest)) = without_scheme.split_once('/')
+            && (without_scheme != repository || first.contains(':') || first.eq_ignore_ascii_case(own_host))
+        {
+            return Some(format!("enter the repository without a host: `{rest}`"));
+        }
+        if let Some((name, _)) = repository.split_once('@') {
+            return Some(format!("enter the repository without a digest: `{name}`"));
+        }
+        if let Some((name, tag)) = repository.split_once(':') {
+            return Some(format!("enter only `{name}` in “Repository”, and `{tag}` in “Tag”"));
+        }
+
+        if let Err(error) = repository.parse::<RepositoryName>() {
+            return Some(match repository.to_lowercase().parse::<RepositoryName>() {
+                Ok(lower_case) => format!("a repository name must be in lower case: `{lower_case}`"),
+                Err(_) => format!("“{repository}” is not a valid repository: {error}"),
+            });
+        }
+        self.tag.parse::<Tag>().err().map(|error| format!("“{}” is not a valid tag: {error}", self.tag))
+    }
 }
 
 pub(crate) fn tag(frame: &Frame, typed: &NewTag, failure: Option<&str>) -> Markup {
-    let NewTag { source, digest, repository, tag, replace, warning } = typed;
+    let NewTag { source, digest, repository, tag, replace, warning, present } = typed;
+    let target = typed.target();
     let fields = html! {
         (alert(frame, failure))
         @if let Some(warning) = warning {
             p.note.bad role="alert" { (sentence(warning)) }
-            input type="hidden" name="confirmed" value={ (repository) ":" (tag) };
+            input type="hidden" name="confirmed" value=(target);
+        }
+        @if let Some(present) = present {
+            p.note.warn { (target) " now points to " a href=(frame.path(&format!("{repository}@{present}"))) { code { (short(present)) } } "." }
+            input type="hidden" name="present" value={ (target) "@" (present) };
         }
         input type="hidden" name="digest" value=(digest);
         label {

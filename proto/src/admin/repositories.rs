@@ -1,5 +1,6 @@
 //! Requests and responses of daily work: new tags, descriptions and charts.
 
+use crate::browse::{Repository, Time};
 use serde::{Deserialize, Serialize};
 
 /// Largest description in bytes.
@@ -17,6 +18,9 @@ pub struct TagImage {
     /// Move the tag if it points to another image.
     #[serde(default)]
     pub replace: bool,
+    /// With `replace`, the digest that the caller has seen at the tag. If the tag points to a third image, nothing changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected: Option<String>,
     /// Set the tag even if a trust rule would block its pulls.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_blocked: bool,
@@ -31,6 +35,25 @@ pub struct PlanTag {
     pub from: String,
     /// Repository and tag, like `prod/api:v1`.
     pub to: String,
+}
+
+/// The figures of a repository that change when something is pushed to it, as `ListImages` returns them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RepositoryContent {
+    /// Number of its tags.
+    pub tags: u64,
+    /// Its size in bytes.
+    pub size: u64,
+    /// Time of its last push.
+    pub pushed: Time,
+}
+
+impl From<&Repository> for RepositoryContent {
+    fn from(repository: &Repository) -> Self {
+        Self { tags: repository.tags, size: repository.size, pushed: repository.pushed.at }
+    }
 }
 
 /// Asks for the description of a repository.

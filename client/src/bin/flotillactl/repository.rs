@@ -12,7 +12,7 @@ use clap::Subcommand;
 use flotilla_client::admin;
 use flotilla_proto::{
     admin::renames::RenameRepository,
-    admin::repositories::{GetDescription, SetDescription},
+    admin::repositories::{GetDescription, RepositoryContent, SetDescription},
     admin::requests::{DeleteRepository, ListImages},
     admin::retention::{DeletedRepository, ListDeletedRepositories, PurgeRepository, UndeleteRepository},
     browse,
@@ -157,9 +157,13 @@ async fn content(node: &admin::Node, name: &str) -> Result<browse::Repository, a
 
 async fn delete(node: &Node, name: String, yes: bool, purge: bool) -> anyhow::Result<()> {
     let asked = node.open()?;
+    let mut expected = None;
     if !yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
         let what = match content(&asked, &name).await {
-            Ok(found) => describe(&found),
+            Ok(found) => {
+                expected = Some(RepositoryContent::from(&found));
+                describe(&found)
+            }
             // Nothing describes a repository in the trash.
             Err(admin::Error::Refused { .. }) if purge => {
                 format!("{name} with all its content")
@@ -174,7 +178,7 @@ async fn delete(node: &Node, name: String, yes: bool, purge: bool) -> anyhow::Re
         request.name.clone_from(&name);
         asked.ask(request).await?;
     } else {
-        asked.ask(DeleteRepository { name: name.clone() }).await?;
+        asked.ask(DeleteRepository { name: name.clone(), expected }).await?;
     }
     let request = ListDeletedRepositories { name: Some(name.clone()) };
     let trashed = if purge { None } else { asked.ask(request).await?.into_iter().next() };

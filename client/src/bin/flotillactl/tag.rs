@@ -59,7 +59,9 @@ pub(crate) async fn run(node: &Node, Arguments { image, target, replace, check }
     let to = exact(&target)?.to_string();
     let connection = node.open()?;
     let allow_blocked = check.run(&connection, &image.to_string(), &to).await?;
-    let digest = connection.ask(TagImage { from: image.to_string(), to: to.clone(), replace, allow_blocked }).await?;
+    let digest = connection
+        .ask(TagImage { from: image.to_string(), to: to.clone(), replace, expected: None, allow_blocked })
+        .await?;
     node.show(&serde_json::json!({ "image": to, "digest": digest }), |_| {
         output::line(&format!("{to} points to {}", output::short(&digest)))
     })

@@ -1,7 +1,12 @@
 //! Sets a tag to another image: a promotion, or a rollback.
 
 use super::prelude::*;
-use crate::{admin::names, replication::Promotion};
+use crate::{
+    admin::names,
+    auth::Obstacle,
+    registry,
+    replication::{Overwrite, Promotion},
+};
 use flotilla_proto::{
     admin::{
         repositories::{PlanTag, TagImage},
@@ -39,7 +44,13 @@ impl Handler for TagImage {
     });
 
     async fn run(self, context: &Context) -> Result<String> {
-        let Self { from, to, replace, allow_blocked } = self;
+        let Self { from, to, replace, expected, allow_blocked } = self;
+        let overwrite = match (replace, expected) {
+            (false, None) => Overwrite::Never,
+            (false, Some(_)) => refuse!(Invalid, "`expected` needs `replace`"),
+            (true, Some(digest)) => Overwrite::Only(names::parse(&digest, "digest")?),
+            (true, None) => Overwrite::Always,
+        };
         let source: ImageName = names::parse(&from, "image")?;
         let target: ImageName = names::parse(&to, "image")?;
         let tag = match target.selector {
@@ -52,15 +63,24 @@ impl Handler for TagImage {
         if !allow_blocked {
             let plan = PlanTag { from: format!("{}@{digest}", source.repository), to: to.clone() };
             if let Some(warning) = plan.run(context).await?.warning_for(&to) {
-                refuse!(Unconfirmed, "{warning}; nothing was changed. To set the tag anyway, add `allow_blocked`");
+                return Err(Obstacle::BlockedAtTarget { warning }.into());
             }
         }
 
         let caller = context.restricted_user().map(|user| (user.policy.clone(), user.caller.clone()));
-        let promotion =
-            Promotion { from: context.grant(source.repository)?, to: context.grant(target.repository)?, caller };
-        promotion.run(context.registry(), digest, &tag, replace).await?;
-        Ok(digest.to_string())
+        let image = format!("{}:{tag}", target.repository);
+        let promotion = Promotion {
+            from: context.grant(source.repository)?,
+            to: context.grant(target.repository)?,
+            caller,
+            overwrite,
+        };
+        match promotion.run(context.registry(), digest, &tag).await {
+            Ok(()) => Ok(digest.to_string()),
+            Err(registry::Error::PreconditionFailed) if replace => Err(Obstacle::TagMoved { image }.into()),
+            Err(registry::Error::PreconditionFailed) => Err(Obstacle::TagTaken { image }.into()),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 

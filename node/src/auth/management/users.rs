@@ -5,13 +5,13 @@
 
 use super::AccessManagement;
 use crate::auth::{
+    Obstacle,
     harbor_hash::HarborHash,
     htpasswd::{COST_MAX, Entries, is_bcrypt, stamp_of},
     left_behind,
     local_users::{LocalUsers, hash_password},
     records::Error,
 };
-use flotilla_client::words::shell_word;
 use flotilla_metadata::{self as metadata, View, backup, clock};
 use flotilla_proto::{admin::Refused, refuse};
 use flotilla_proto::{
@@ -247,19 +247,14 @@ impl AccessManagement<'_> {
             refuse!(AlreadyExists, "the name {other} is taken, and differs from {name} only in letter case");
         }
         if taken.blocked.contains(name) {
-            refuse!(
-                Conflict,
-                "{name} belongs to a removed or blocked account. Remove what is granted to this name, then free \
-                 it with `flotillactl account release {}`",
-                shell_word(name)
-            );
+            return Err(Obstacle::UserNameBlocked(name.to_owned()).into());
         }
         if self.robots.imported_name(name).is_some() {
             refuse!(AlreadyExists, "{name} is the login of an imported robot");
         }
 
         if !force && let Some(holder) = self.other_holder(users, taken, name, imported_hash).await {
-            refuse!(AlreadyExists, "{holder}. Choose another name, or add --force to take this one");
+            return Err(Obstacle::UserNameHeld { holder }.into());
         }
         Ok(())
     }

@@ -196,7 +196,8 @@ mod tests {
     #[test]
     fn changes_leave_a_line_with_who_made_them_and_questions_none() {
         let socket = Operator::Socket { uid: Some(7) };
-        let pause = SetCollection { mode: "paused".to_owned(), reason: "moving it".to_owned() };
+        let pause =
+            SetCollection { mode: "paused".to_owned(), reason: "moving it".to_owned(), expected_since_wall: None };
         let wanted = serde_json::json!({
             "event": "collection", "outcome": "ok", "status": 200, "user": "operator", "auth": "socket", "uid": 7,
             "method": "POST", "mode": "paused", "reason": "moving it",
@@ -208,7 +209,10 @@ mod tests {
             "from": "192.0.2.7", "certificate": "sha256:ab", "object": "repository", "repository": "team/app",
             "method": "DELETE",
         });
-        assert_eq!(shown(&port, DeleteRepository { name: "team/app".to_owned() }, 409).unwrap(), wanted);
+        assert_eq!(
+            shown(&port, DeleteRepository { name: "team/app".to_owned(), expected: None }, 409).unwrap(),
+            wanted
+        );
         let line = shown(&socket, undelete("a", "v1"), 503).unwrap();
         assert_eq!(
             (&line["outcome"], &line["object"], &line["reference"]),
@@ -239,7 +243,12 @@ mod tests {
         let socket = Operator::Socket { uid: None };
         let line = shown(&socket, undelete("NO", "\"\n:"), 409).unwrap();
         assert!(line.get("repository").is_none() && line.get("digest").is_none(), "{line}");
-        let line = shown(&socket, SetCollection { mode: "x".to_owned(), reason: "y".repeat(500) }, 409).unwrap();
+        let line = shown(
+            &socket,
+            SetCollection { mode: "x".to_owned(), reason: "y".repeat(500), expected_since_wall: None },
+            409,
+        )
+        .unwrap();
         assert_eq!(line["reason"].as_str().map(str::len), Some(256));
         assert!(line.get("mode").is_none());
     }

@@ -2,7 +2,7 @@
 
 use super::Digest;
 use serde_json::Value;
-use std::{collections::BTreeSet, str::FromStr};
+use std::{collections::BTreeSet, fmt, str::FromStr};
 
 /// Annotation with which BuildKit names the image of an attestation.
 const ATTESTS: &str = "vnd.docker.reference.digest";
@@ -30,6 +30,13 @@ impl FromStr for Wanted {
             architecture: parts[1].to_owned(),
             variant: parts.get(2).map(ToString::to_string),
         })
+    }
+}
+
+impl fmt::Display for Wanted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.os, self.architecture)?;
+        self.variant.iter().try_for_each(|variant| write!(f, "/{variant}"))
     }
 }
 

@@ -58,11 +58,15 @@ pub(crate) async fn run(node: &Node, gc: Gc) -> anyhow::Result<ExitCode> {
         Gc::DryRun(run) => return collect(node, run, true).await,
         Gc::Purge(confirmation) => purge::trash(node, &confirmation).await?,
         Gc::Pause { reason, verify } => {
-            let pause = SetCollection { mode: if verify { "verify" } else { "paused" }.to_owned(), reason };
+            let pause = SetCollection {
+                mode: if verify { "verify" } else { "paused" }.to_owned(),
+                reason,
+                expected_since_wall: None,
+            };
             node.show(&node.open()?.ask(pause).await?, mode)?;
         }
         Gc::Resume => {
-            let resume = SetCollection { mode: "on".to_owned(), reason: String::new() };
+            let resume = SetCollection { mode: "on".to_owned(), reason: String::new(), expected_since_wall: None };
             node.show(&node.open()?.ask(resume).await?, mode)?;
         }
     }

@@ -40,8 +40,15 @@ impl Handler for SetCollection {
     });
 
     async fn run(self, context: &Context) -> Result<Collection> {
-        let Self { mode, reason } = self;
+        let Self { mode, reason, expected_since_wall } = self;
         let Some(wanted) = parse_mode(&mode) else { refuse!(Invalid, "the mode must be `on`, `paused` or `verify`") };
+        if let Some(expected) = expected_since_wall {
+            let (_, present) = context.view().await?.gc()?;
+            if present.mode_wall != expected {
+                refuse!(Outdated, "garbage collection was paused or resumed in the meantime; review its present state");
+            }
+        }
+
         match context.change(wire::SetGcMode { mode: wanted.into(), reason: reason.clone() }).await? {
             ModeOutcome::Done(_) => info!("an operator set garbage collection to {mode}: {reason}"),
             ModeOutcome::Unsupported(_) => refuse!(Invalid, "the reason is longer than 1024 bytes"),

@@ -4,6 +4,7 @@ use super::prelude::*;
 use crate::{
     remotes::{self, CheckedRemote, PasswordProblem},
     replication,
+    ui::admin::Remotes,
 };
 use flotilla_base::config::ReplicationRule;
 use flotilla_metadata::View;
@@ -16,23 +17,24 @@ use flotilla_proto::{
     wire::metadata::{self as wire, change_step::Kind},
 };
 
-impl Handler for ListRemotes {
+impl Handler<Remotes> for ListRemotes {
     const PERMISSIONS: &[Requirement<Self>] = permissions![Audit];
     const EFFECT: Effect<Self> = Effect::Reads;
 
-    async fn run(self, context: &Context) -> Result<Vec<Remote>> {
+    async fn run(self, context: &Context) -> Result<Remotes> {
         let file = context.node_config()?;
+        let view = context.view().await?;
+        let (merged, _) = remotes::merge(&file, &view)?;
+
         let upstreams = file.proxy_section.upstreams.into_iter().map(|upstream| (RemoteKind::Upstream, upstream.name));
         let rules = file.replication.into_iter().map(|rule| (RemoteKind::Replication, rule.remote.name));
         let mut all = Vec::from_iter(upstreams.chain(rules).map(|(kind, name)| Remote { kind, name, settings: None }));
-
-        let view = context.view().await?;
         for kind in [RemoteKind::Upstream, RemoteKind::Replication] {
             for (name, record) in view.remotes(stored_kind(kind))? {
                 all.push(Remote { kind, name, settings: Some(remotes::settings_of(&record)) });
             }
         }
-        Ok(all)
+        Ok(Remotes { all, rules: merged.replication, managed: view.managed_settings()? })
     }
 }
 

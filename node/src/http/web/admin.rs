@@ -4,9 +4,10 @@ use super::operations::Page;
 use crate::{
     auth::{Role, plan::OwnershipEffects},
     http::{body::Body, error::Error},
+    registry,
     ui::{
         Markup,
-        admin::{AdminPage, EventSearch, KEPT_FIELDS, Section},
+        admin::{AdminPage, EventSearch, Section},
         namespace::table,
     },
 };
@@ -17,11 +18,13 @@ use flotilla_proto::admin::{
     namespaces::GetNamespace,
     overview::{DescribeNamespaces, NamespaceTable},
     ownership::{CreateNamespace, DeleteNamespace, SetNamespaceQuota, TransferNamespace},
-    replication::{GetReplication, Order, SteerReplication},
+    remotes::ListRemotes,
+    replication::{GetReplication, Order, PlanReplication, SteerReplication},
     requests::{GetCollection, GetEvents, GetProxy, PurgeProxy, SetCollection},
+    running::{ListRunningImages, ListSources},
     storage::GetStorage,
 };
-use http::Response;
+use http::{Response, StatusCode};
 
 pub(super) const INCOMPLETE: Error = Error::Parameter("the form is incomplete; reload the page and try again");
 /// Number of events in a page, and of requests in which it looks for them.
@@ -40,7 +43,9 @@ impl Page<'_> {
             Section::Replication => self.replication().await,
             Section::Storage => self.storage().await,
             Section::Collection => self.collection().await,
+            Section::Running => self.running().await,
             Section::Events => self.events().await,
+            Section::Git => self.git().await,
             Section::Ownership => self.ownership().await,
         }
     }
@@ -68,8 +73,10 @@ impl Page<'_> {
         write: impl FnOnce(&AdminPage<'_>) -> Markup + Send + 'static,
     ) -> Answer {
         let edits = self.is_admin();
-        let sent = KEPT_FIELDS.map(|field| (field, self.field(field))).into();
-        self.show(error, move |frame, failure| write(&AdminPage { frame, section, edits, failure, sent })).await
+        let is_change = self.is_post;
+        let sent = self.form.pairs().collect();
+        self.show(error, move |frame, failure| write(&AdminPage { frame, section, edits, is_change, failure, sent }))
+            .await
     }
 
     /// The table of namespaces. A `POST` creates one.
@@ -158,9 +165,12 @@ impl Page<'_> {
                 }
                 Err(refusal) => error = Some(refusal),
             }
-        } else if let Some(account) = self.optional("account") {
+        }
+
+        let shows_account = !self.is_post || self.is_ticked("on_account_page");
+        if shows_account && let Some(account) = self.optional("account") {
             let details = self.account_details(&account).await?;
-            return self.show_section(Section::Accounts, None, move |page| page.account(&details)).await;
+            return self.show_section(Section::Accounts, error, move |page| page.account(&details)).await;
         }
 
         let request = ListAccounts { text: self.field("text") };
@@ -215,7 +225,8 @@ impl Page<'_> {
             Err(Error::Operation(Refused::Disabled(no_upstreams))) => Err(no_upstreams),
             status => Ok(status?),
         };
-        self.show_section(Section::Cache, error, move |page| page.cache(&status)).await
+        let remotes = self.ask(ListRemotes {}).await?;
+        self.show_section(Section::Cache, error, move |page| page.cache(&status, &remotes)).await
     }
 
     async fn replication(&self) -> Answer {
@@ -231,21 +242,62 @@ impl Page<'_> {
                 Ok(_) => return Ok(self.go_to(&Section::Replication.path())),
                 Err(refusal) => error = Some(refusal),
             }
+        } else if let Some(rule) = self.optional("plan") {
+            match self.ask(PlanReplication { rule: Some(rule.clone()), ..PlanReplication::default() }).await {
+                Ok(plan) => {
+                    let write = move |page: &AdminPage<'_>| page.replication_plan(&rule, &plan);
+                    return self.show_section(Section::Replication, None, write).await;
+                }
+                Err(refusal) => error = Some(refusal),
+            }
         }
+
         let replication = self.ask(GetReplication {}).await?;
-        self.show_section(Section::Replication, error, move |page| page.replication(&replication)).await
+        let remotes = self.ask(ListRemotes {}).await?;
+        self.show_section(Section::Replication, error, move |page| page.replication(&replication, &remotes)).await
+    }
+
+    async fn git(&self) -> Answer {
+        let remotes = self.ask(ListRemotes {}).await?;
+        self.show_section(Section::Git, None, move |page| page.git(&remotes)).await
+    }
+
+    async fn running(&self) -> Answer {
+        let Some(source) = self.optional("source") else {
+            let sources = self.ask(ListSources {}).await?;
+            return self.show_section(Section::Running, None, move |page| page.running_sources(&sources)).await;
+        };
+
+        let images = self.ask(ListRunningImages { source: source.clone() }).await?;
+        let filter = self.field("text");
+        self.show_section(Section::Running, None, move |page| page.running_images(&source, &filter, &images)).await
     }
 
     async fn storage(&self) -> Answer {
         let request = GetStorage { namespace: self.field("namespace"), compare: self.is_ticked("compare") };
-        let storage = self.ask(request.clone()).await?;
-        self.show_section(Section::Storage, None, move |page| page.storage(&request, &storage)).await
+        let reason = match self.ask(request.clone()).await {
+            Ok(storage) => {
+                return self.show_section(Section::Storage, None, move |page| page.storage(&request, &storage)).await;
+            }
+            // Other pages hide the cause of an internal error. Only admins and auditors get this far, and they need it.
+            Err(Error::Registry(registry::Error::Internal(reason))) => reason,
+            Err(error) => return Err(error),
+        };
+
+        let mut response = self.show_section(Section::Storage, None, move |page| page.storage_failure(&reason)).await?;
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+        Ok(response)
     }
 
     async fn collection(&self) -> Answer {
         let mut error = None;
         if self.is_post {
-            match self.ask(SetCollection { mode: self.field("mode"), reason: self.field("reason") }).await {
+            let request = SetCollection {
+                mode: self.field("mode"),
+                reason: self.field("reason"),
+                expected_since_wall: self.number("since").ok(),
+            };
+            match self.ask(request).await {
                 Ok(_) => return Ok(self.go_to(&Section::Collection.path())),
                 Err(refusal) => error = Some(refusal),
             }

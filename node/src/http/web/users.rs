@@ -3,7 +3,7 @@
 use super::{admin::INCOMPLETE, operations::Page};
 use crate::{
     http::{body::Body, error::Error},
-    ui::admin::Section,
+    ui::admin::{AdminPage, Section},
 };
 use flotilla_proto::admin::Refused;
 use flotilla_proto::admin::{
@@ -20,6 +20,14 @@ impl Page<'_> {
                 Ok(response) => return Ok(response),
                 Err(refusal) => error = Some(refusal),
             }
+        }
+
+        // A refused removal is asked again, so that it keeps the choice about robot secrets.
+        let name = self.field("name");
+        let was_confirmed_removal = self.is_post && self.field("action") == "remove" && self.is_ticked("confirmed");
+        if was_confirmed_removal && let Ok(details) = self.account_details(&name).await {
+            let write = move |page: &AdminPage<'_>| page.confirm_user_change(&name, Some(&details));
+            return self.show_section(Section::Users, error, write).await;
         }
 
         let users = match self.ask(ListUsers::default()).await {

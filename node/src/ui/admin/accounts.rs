@@ -13,6 +13,8 @@ use flotilla_proto::{
 use maud::{Markup, html};
 
 const ROWS_MAX: usize = 200;
+/// The hidden field with which a refused form returns to the page of its account, and not to the list.
+const ON_ACCOUNT_PAGE: (&str, &str) = ("on_account_page", "yes");
 
 fn name(account: &Account) -> String {
     visible(&with_display_name(&account.name, account.display_name.as_deref())).into_owned()
@@ -49,7 +51,7 @@ impl AdminPage<'_> {
                         @if hidden > 0 { li.soft { "Use the filter to find " (count(hidden, "more account")) "." } }
                     }
                 }
-                (self.block_form(None))
+                (self.for_action("block").block_form(None))
             }
         };
         self.write("Accounts", "Local users, htpasswd users, and external users who have signed in.", &content)
@@ -106,12 +108,12 @@ impl AdminPage<'_> {
 
         html! {
             @if details.secrets.iter().any(|secret| !secret.expired) {
-                (self.form("card", &[("action", "block"), account, ("ends_secrets", "yes")], &revocation))
+                (self.form("card", &[("action", "block"), account, ("ends_secrets", "yes"), ON_ACCOUNT_PAGE], &revocation))
             }
             @if details.is_removed {
-                (self.form("card", &[("action", "release"), account], &release))
+                (self.form("card", &[("action", "release"), account, ON_ACCOUNT_PAGE], &release))
             } @else {
-                (self.form("buttons", &[account], &unblock))
+                (self.form("buttons", &[account, ON_ACCOUNT_PAGE], &unblock))
             }
         }
     }
@@ -125,6 +127,7 @@ impl AdminPage<'_> {
             div.text {
                 @if let Some(account) = account {
                     input type="hidden" name="account" value=(key(account));
+                    input type="hidden" name=(ON_ACCOUNT_PAGE.0) value=(ON_ACCOUNT_PAGE.1);
                 } @else {
                     label { "Name" input type="text" name="account" value=(self.typed("account")) placeholder="ldap:bob" autocapitalize="none" spellcheck="false" required; }
                     label { (self.checkbox("force")) " Block even if the account does not exist yet" }

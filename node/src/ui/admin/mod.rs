@@ -3,16 +3,21 @@
 mod accounts;
 mod ownership;
 mod policy;
+mod remotes;
+mod running;
 mod services;
 mod storage;
 mod users;
 
 pub(crate) use policy::Draft;
+pub(crate) use remotes::Remotes;
 pub(crate) use services::EventSearch;
 
 use super::{
     Frame,
     frame::{alert, tab},
+    sentences,
+    words::sentence,
 };
 use crate::ui::form_id;
 use maud::{Markup, html};
@@ -20,10 +25,6 @@ use std::collections::HashMap;
 
 /// Start of their paths after `/ui/`.
 pub(super) const PATH: &str = "-/admin";
-
-/// The fields that a form shows again.
-pub(crate) const KEPT_FIELDS: [&str; 8] =
-    ["account", "reason", "ends_secrets", "name", "quota", "owners", "keep_team", "force"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Section {
@@ -34,13 +35,15 @@ pub(crate) enum Section {
     Replication,
     Storage,
     Collection,
+    Running,
     Events,
+    Git,
     /// The owners and the quota of one namespace. The table of namespaces leads there, and no tab.
     Ownership,
 }
 
 /// Each section with the end of its path, and its title.
-const SECTIONS: [(Section, &str, &str); 9] = [
+const SECTIONS: [(Section, &str, &str); 11] = [
     (Section::Accounts, "accounts", "Accounts"),
     (Section::Users, "users", "Local users"),
     (Section::Policy, "policy", "Policy"),
@@ -48,7 +51,9 @@ const SECTIONS: [(Section, &str, &str); 9] = [
     (Section::Replication, "replication", "Replication"),
     (Section::Storage, "storage", "Storage"),
     (Section::Collection, "collection", "Garbage collection"),
+    (Section::Running, "running", "Running images"),
     (Section::Events, "events", "Events"),
+    (Section::Git, "git", "Git"),
     (Section::Ownership, "ownership", "Ownership"),
 ];
 
@@ -69,10 +74,12 @@ pub(crate) struct AdminPage<'a> {
     pub(crate) section: Section,
     /// False for an auditor.
     pub(crate) edits: bool,
-    /// The reason why the last form had no effect.
+    /// True if the request was meant to change something.
+    pub(crate) is_change: bool,
+    /// The reason why the request has failed.
     pub(crate) failure: Option<&'a str>,
     /// The fields of the request, so that a refused form keeps its input.
-    pub(crate) sent: HashMap<&'static str, String>,
+    pub(crate) sent: HashMap<String, String>,
 }
 
 impl AdminPage<'_> {
@@ -83,7 +90,11 @@ impl AdminPage<'_> {
             nav.tabs aria-label="Administration" {
                 @for (section, _, text) in tabs { (tab(text, &self.frame.path(&section.path()), section == self.section)) }
             }
-            (alert(self.frame, self.failure))
+            @if self.is_change {
+                (alert(self.frame, self.failure))
+            } @else if let Some(failure) = self.failure {
+                p.note.bad role="alert" { (sentences::message(self.frame, &sentence(failure))) }
+            }
             div.stack { (content) }
         };
         self.frame.page(title, &content)
@@ -91,6 +102,12 @@ impl AdminPage<'_> {
 
     fn typed(&self, field: &str) -> &str {
         self.sent.get(field).map_or("", String::as_str)
+    }
+
+    /// The same page for a form that shows the sent fields only if it was the one that sent them.
+    fn for_action(&self, action: &str) -> Self {
+        let sent = if self.typed("action") == action { self.sent.clone() } else { HashMap::new() };
+        Self { sent, ..*self }
     }
 
     fn checkbox(&self, field: &str) -> Markup {

@@ -1,13 +1,13 @@
 //! The cache, replication, garbage collection and the search of events.
 
-use super::{AdminPage, Section};
+use super::{AdminPage, Remotes, Section};
 use crate::ui::{
     cluster, confirmation, sentences,
     words::{ago, count, duration, number, sentence, short, size},
 };
 use flotilla_client::text::visible;
 use flotilla_proto::{
-    admin::{CacheStatus, Collection, Event, replication::Replication},
+    admin::{CacheStatus, Collection, Event, remotes::RemoteKind, replication::Replication},
     browse::Time,
     time,
 };
@@ -28,7 +28,7 @@ pub(crate) struct EventSearch {
 
 impl AdminPage<'_> {
     /// The error says why there is no cache.
-    pub(crate) fn cache(&self, status: &Result<CacheStatus, String>) -> Markup {
+    pub(crate) fn cache(&self, status: &Result<CacheStatus, String>, remotes: &Remotes) -> Markup {
         let about = "Pull-through cache of images from upstream registries.";
         let status = match status {
             Ok(status) => status,
@@ -62,6 +62,7 @@ impl AdminPage<'_> {
                                 @if let Some(pulls) = upstream.remaining { "; rate limit: " (count(pulls, "pull")) " remaining" }
                                 @if let Some(ms) = upstream.paused_ms { "; paused for " (duration(ms)) }
                             }
+                            small { "Source: " (remotes.source(RemoteKind::Upstream, &upstream.name)) }
                             @if let Some(problem) = &upstream.problem { small { (visible(problem)) } }
                             @for alternative in &upstream.alternatives {
                                 small { "Alternative " (alternative.url) ": " (visible(alternative.problem.as_deref().unwrap_or("reachable"))) }
@@ -80,17 +81,21 @@ impl AdminPage<'_> {
         self.write("Cache", about, &content)
     }
 
-    pub(crate) fn replication(&self, Replication { rules, sites }: &Replication) -> Markup {
+    pub(crate) fn replication(&self, Replication { rules, sites }: &Replication, remotes: &Remotes) -> Markup {
         let buttons = |is_paused: bool| {
             let actions: &[(&str, &str)] =
                 if is_paused { &[("resume", "Resume")] } else { &[("pause", "Pause"), ("run", "Sync now")] };
             html! { @for (action, text) in actions { button.btn name="action" value=(action) { (text) } } }
         };
         let content = html! {
-            @for rule in rules { (cluster::replication(rule, &self.form("buttons", &[("rule", &rule.name)], &buttons(rule.paused)))) }
+            @for rule in rules {
+                @let controls = html! { (self.dry_run_link(remotes, &rule.name)) (buttons(rule.paused)) };
+                @let form = self.form("buttons", &[("rule", &rule.name)], &controls);
+                (cluster::replication(rule, &html! { (remotes.rule_settings(&rule.name)) (form) }))
+            }
             @for site in sites { (cluster::site(site)) }
             @if rules.is_empty() && sites.is_empty() {
-                div.card.text { p { "No replication rules are configured. Add rules under " code { "replication.rules" } " in the configuration file." } }
+                div.card.text { p { "No replication rules are configured. Add rules under " code { "replication.rules" } " in the configuration file, through the API, or from Git." } }
             }
         };
         self.write("Replication", "Replicate images to and from other registries.", &content)
@@ -106,6 +111,7 @@ impl AdminPage<'_> {
                     button.btn name="mode" value="paused" { "Pause" }
                 } @else {
                     input type="hidden" name="mode" value="on";
+                    input type="hidden" name="since" value=(collection.since_wall);
                     (confirmation::button(
                         "Resume",
                         "Resume garbage collection?",

@@ -10,25 +10,45 @@ use maud::{Markup, html};
 
 /// Number of namespaces or repositories on the page.
 const HOLDERS_MAX: usize = 100;
+const ABOUT: &str = "Storage usage by category, and when space is reclaimed.";
 
 impl AdminPage<'_> {
     pub(crate) fn storage(&self, asked: &GetStorage, storage: &Storage) -> Markup {
         let content = html! {
-            @if storage.pending { p.note.warn { "Storage usage is being calculated. Reload this page in a minute." } }
+            @if storage.pending { p.note.warn {
+                "Storage usage is being calculated. Reload this page in a minute. If this persists, check "
+                a href=(self.frame.path("-/cluster")) { "Cluster" } " for problems with the blob store."
+            } }
             @if let Some(measured) = storage.measured {
                 section.card {
                     h2 { (size(storage.bytes)) " in the blob store" }
                     (categories(self.frame, storage))
                     p.bar.soft {
                         span { "Measured " (ago(measured)) ". Each layer is counted in the first category that references it." }
-                        @if !asked.compare { a.btn href=(self.link(&[("compare", "yes")])) { "Compare with blob store" } }
+                        @if !asked.compare { a.btn href=(self.link(&[("compare", "yes"), ("namespace", &asked.namespace)])) { "Compare with blob store" } }
                     }
                 }
                 @if let Some(found) = &storage.comparison { (comparison(self.frame, found)) }
                 (self.holders(&asked.namespace, storage))
             }
         };
-        self.write("Storage", "Storage usage by category, and when space is reclaimed.", &content)
+        self.write("Storage", ABOUT, &content)
+    }
+
+    /// Takes the place of the breakdown if that has failed.
+    pub(crate) fn storage_failure(&self, reason: &str) -> Markup {
+        let content = html! { section.card {
+            h2 { "Storage usage is unavailable" }
+            div.text {
+                p.note.bad role="alert" { (sentences::message(self.frame, &sentence(reason))) }
+                p {
+                    "This page needs to list the blob store. If the store is failing, pushes and pulls may fail too. "
+                    a href=(self.frame.path("-/cluster")) { "Cluster" } " shows the known problems and their next steps."
+                }
+                p { a.btn href=(self.link(&[])) { "Try again" } }
+            }
+        } };
+        self.write("Storage", ABOUT, &content)
     }
 
     fn holders(&self, namespace: &str, storage: &Storage) -> Markup {

@@ -44,7 +44,7 @@ impl AdminPage<'_> {
                         @if hidden > 0 { li.soft { "Use the filter to find " (count(hidden, "more user")) "." } }
                     }
                 }
-                (self.add_user_form())
+                (self.for_action("add").add_user_form())
             }
         };
         self.write(TITLE, ABOUT, &content)

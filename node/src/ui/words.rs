@@ -87,6 +87,19 @@ pub(super) fn sentence(message: &str) -> String {
     letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(['.']).collect()
 }
 
+/// A message of the server, with the parts between backticks as code. A backtick without a partner stays as it is.
+pub(super) fn message(text: &str) -> Markup {
+    let mut parts = Vec::new();
+    let mut rest = text;
+    while let Some((before, from_code)) = rest.split_once('`')
+        && let Some((code, after)) = from_code.split_once('`')
+    {
+        parts.push((before, code));
+        rest = after;
+    }
+    html! { @for (before, code) in parts { (before) code { (code) } } (rest) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -98,5 +111,12 @@ mod tests {
             assert_eq!(quota_size(parse_size(entered).unwrap()), entered);
         }
         assert_eq!(usage_size(3 << 29, Some(2 << 30)), "1.5 GiB");
+    }
+
+    #[test]
+    fn a_message_shows_code_and_escapes_all_text() {
+        let shown = |text| message(text).into_string();
+        assert_eq!(shown("set `a` or `<b>` & retry"), "set <code>a</code> or <code>&lt;b&gt;</code> &amp; retry");
+        assert_eq!(shown("<i> `a` and ` alone"), "&lt;i&gt; <code>a</code> and ` alone");
     }
 }

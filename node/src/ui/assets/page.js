@@ -72,6 +72,8 @@ let pause, search;
 addEventListener('input', ({ target: { form } }) => {
   const results = form?.dataset.results;
   if (!results) return;
+  // Results would replace a draft or a new secret. On such pages, the search waits for Enter.
+  if (results === 'main' && document.querySelector('main form[method=post]:not([data-asks]), main .question .copy')) return;
   clearTimeout(pause);
   search?.abort();
   pause = setTimeout(async () => {

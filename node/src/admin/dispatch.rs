@@ -42,6 +42,7 @@ impl Admin {
 
     /// Runs an operation for a user, if the user has its permissions.
     pub(crate) async fn call<T: Send + 'static>(self: &Arc<Self>, user: User, invocation: Invocation<T>) -> Result<T> {
+        let invocation = invocation.once_for(user.submit.clone());
         let context = self.admit(user, &invocation.operation, &invocation.permissions).await?;
         let is_restricted = context.is_restricted;
         execute(context, invocation).await.map_err(|error| match error {
@@ -52,7 +53,12 @@ impl Admin {
 
     /// Runs an operation within a request to a REST route, if the user has its permissions. That request has passed the limits of
     /// HTTP already. The route must write the audit line, which has its own status and the ID of the request.
-    pub(crate) async fn call_from_route<T>(self: &Arc<Self>, user: User, invocation: Invocation<T>) -> Result<T> {
+    pub(crate) async fn call_from_route<T: Send + 'static>(
+        self: &Arc<Self>,
+        user: User,
+        invocation: Invocation<T>,
+    ) -> Result<T> {
+        let invocation = invocation.once_for(user.submit.clone());
         let context = self.admit(user, &invocation.operation, &invocation.permissions).await?;
         (invocation.work)(Context { is_from_route: true, ..context }).await
     }

@@ -1,6 +1,7 @@
 //! What each operation declares, and the list of all operations.
 
 use super::{
+    Submit,
     audit::AuditEvent,
     context::Context,
     error::Result,
@@ -9,7 +10,7 @@ use super::{
 use bytes::Bytes;
 use flotilla_proto::admin::requests::{AdminRequest, Request};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 /// The permissions, the audit event and the work of one operation. It is implemented for the type of the request.
 ///
@@ -99,6 +100,13 @@ impl<T: Send + 'static> Invocation<T> {
     /// False for a read, and for a dry run.
     pub(crate) fn changes(&self) -> bool {
         self.event.is_some()
+    }
+
+    /// Lets a change run only for the first submit of its form.
+    pub(super) fn once_for(self, submit: Option<Arc<Submit>>) -> Self {
+        let Some(submit) = submit.filter(|_| self.changes()) else { return self };
+        let work = self.work;
+        Self { work: Box::new(|context| async move { submit.once(work(context)).await }.boxed()), ..self }
     }
 
     /// Passes the output through `convert`.

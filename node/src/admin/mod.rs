@@ -21,6 +21,7 @@ mod handlers;
 mod names;
 mod permissions;
 pub(crate) mod socket;
+mod submit;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -32,6 +33,7 @@ pub(crate) use error::{Error, ExplainObstacle};
 pub(crate) use handler::{Handler, Invocation, OPERATIONS, Operation};
 pub(crate) use handlers::{purge, status, storage};
 pub(crate) use permissions::User;
+pub(crate) use submit::Submit;
 
 use crate::{
     auth::Access, browse::Browser, fencing::Fencing, integrity::verify::Verifier, proxy::Proxy, registry::Registry,

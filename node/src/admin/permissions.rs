@@ -1,7 +1,7 @@
 //! The permissions that handlers require of users, and their check.
 
 use super::{
-    Admin,
+    Admin, Submit,
     error::{Error, Result},
     handler::Operation,
 };
@@ -12,6 +12,7 @@ use flotilla_proto::{
     admin::{Refused, namespaces::namespace_of},
     oci::{ImageName, RepositoryName},
 };
+use std::sync::Arc;
 
 /// A condition for the caller. Admins meet all but [`Permission::Operator`]. For a request that only reads, auditors meet all
 /// but that and [`Permission::Admin`].
@@ -128,6 +129,8 @@ pub(crate) struct User {
     pub(crate) request: RequestInfo,
     /// The way in which the user has authenticated, for the audit log.
     pub(crate) auth: &'static str,
+    /// Set if the request has sent a form of the web UI.
+    pub(crate) submit: Option<Arc<Submit>>,
 }
 
 impl User {

@@ -109,12 +109,13 @@ impl LocalUsers {
         self.0.checks.verify(user, password, client, hash, is_right).await
     }
 
-    /// Replaces the user's own password. Their cookies and tokens end, because they contain a stamp of the old hash.
-    pub(crate) async fn change_password(
+    /// Checks a user's request for a new password, and returns the change for [`LocalUsers::apply`]. That ends their cookies and
+    /// tokens, because they contain a stamp of the old hash.
+    pub(crate) async fn plan_password_change(
         &self,
         request: ChangePassword,
         client: Option<IpAddr>,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<wire::UserChange, ChangeError> {
         let ChangePassword { name, password, new_password, .. } = request;
         let records = &self.0.records;
         let known = records.view().await.and_then(|view| view.local_user(&name)).map_err(Error::from)?;
@@ -133,12 +134,11 @@ impl LocalUsers {
             created_wall: record.created_wall,
             changed_wall: clock::wall_ms(),
         };
-        let change = wire::UserChange { name, expected_hash: record.password_hash, user: Some(changed), block: None };
-        Ok(self.apply(change).await?)
+        Ok(wire::UserChange { name, expected_hash: record.password_hash, user: Some(changed), block: None })
     }
 
     /// Fails if the user has changed since their record was read.
-    pub(super) async fn apply(&self, change: wire::UserChange) -> Result<(), Error> {
+    pub(crate) async fn apply(&self, change: wire::UserChange) -> Result<(), Error> {
         let conflict = format!("somebody else has just changed the user {}: try again", change.name);
         match self.apply_all(vec![change]).await? {
             0 => Err(Error::Refused(Refused::Outdated(conflict))),

@@ -48,6 +48,11 @@ impl Gate {
     }
 
     async fn ensure_store(&self, command: &Command, deadline: Instant) -> Result<(), Error> {
+        // It precedes every change in the web UI, also those that need no store.
+        if matches!(command, Command::SpendForm(_)) {
+            return Ok(());
+        }
+
         let outage = &self.outage;
         // A node that could not write its proof may delete images, but records nothing about objects.
         let needs_proof = matches!(

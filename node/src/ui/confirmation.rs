@@ -30,7 +30,7 @@ pub(super) fn buttons(back: &str, label: &str) -> Markup {
 pub(crate) fn page(frame: &Frame, action: &str, question: &str, fields: &[(String, String)]) -> Markup {
     let mut lines = question.lines();
     let label = lines.next().unwrap_or_default();
-    let fields = fields.iter().filter(|(name, _)| name != FIELD);
+    let fields = fields.iter().filter(|(name, _)| name != FIELD && name != form_id::FIELD);
     let mut title = lines.next().unwrap_or_default().to_owned();
     if let Some((name, value)) = fields.clone().find(|(name, _)| title.contains(&format!("{{{name}}}"))) {
         title = title.replacen(&format!("{{{name}}}"), value, 1);

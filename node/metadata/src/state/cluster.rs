@@ -29,6 +29,7 @@ impl Machine<'_> {
         self.prune(PRUNED_PER_TICK)?;
         self.drop_events(PRUNED_PER_TICK)?;
         self.drop_logins(PRUNED_PER_TICK)?;
+        self.drop_spent_forms(PRUNED_PER_TICK)?;
         self.drop_expired_logins(PRUNED_PER_TICK)?;
         self.drop_adopted(PRUNED_PER_TICK)?;
         self.index_older_pushes()?;

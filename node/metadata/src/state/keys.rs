@@ -100,6 +100,10 @@ pub enum Table {
     Remembered = 0x50,
     /// mono, request id → nothing
     RememberedAt = 0x51,
+    /// form id → `SpentForm`
+    SpentForm = 0x52,
+    /// mono, form id → nothing
+    SpentFormAt = 0x53,
     /// key id → `TokenKey`
     TokenKey = 0x60,
     /// mono at which its token expires, login → nothing

@@ -120,13 +120,14 @@ fn is_large(operation: &Bytes) -> bool {
 }
 
 /// True for an encoded `Operation` that an operator needs even on a full disk: to raise the feature level, to delete blobs,
-/// or to lock somebody out and let an admin in.
+/// or to lock somebody out and let an admin in. In the web UI, `SpendForm` precedes each of these.
 fn may_use_reserve(operation: &Bytes) -> bool {
     let command = meta::Operation::decode(operation.clone()).ok().and_then(|operation| operation.command?.kind);
     matches!(
         command,
         Some(
             Command::DeleteManifest(_)
+                | Command::DeleteImage(_)
                 | Command::DeleteTag(_)
                 | Command::TrashRepository(_)
                 | Command::DeleteRepository(_)
@@ -140,6 +141,7 @@ fn may_use_reserve(operation: &Bytes) -> bool {
                 | Command::SetGcMode(_)
                 | Command::BlockAccount(_)
                 | Command::SetUsers(_)
+                | Command::SpendForm(_)
                 | Command::RaiseFeatureLevel(_)
         )
     )

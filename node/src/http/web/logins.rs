@@ -50,8 +50,11 @@ impl Call<'_> {
     ) -> Result<Response<Body>, Error> {
         let caller = self.http_server.access().afresh(caller).await?;
         let (all, person) = self.person(&caller)?;
-        let begun = if is_for_api { all.begin_for_api(person).await } else { all.begin_for_client(person).await };
-        let begun = begun.map_err(Error::from);
+        let begun = if is_for_api {
+            self.once(all.begin_for_api(person)).await
+        } else {
+            self.once(all.begin_for_client(person)).await
+        };
         self.who.has_login(begun.as_ref().ok().map(|begun| begun.id.as_str()));
         self.audit_login("login", begun.as_ref().err(), Some("page")).await;
         let begun = begun?;
@@ -79,7 +82,7 @@ impl Call<'_> {
         auth: Option<&'static str>,
     ) -> Result<Logins, Error> {
         let (all, person) = self.person(caller)?;
-        let ended = all.end_own(person, id).await.map_err(Error::from);
+        let ended = self.once(all.end_own(person, id)).await;
         self.who.has_login(ended.is_ok().then_some(id));
         self.audit_login("logout", ended.as_ref().err(), auth).await;
         ended

@@ -86,6 +86,7 @@ impl Call<'_> {
             policy,
             request: request_info::describe(self.head, caller, self.origin),
             auth: auth.unwrap_or(caller.method()),
+            submit: self.submit(),
         }
     }
 

@@ -65,11 +65,11 @@ impl Call<'_> {
         let users = access.local_users().ok_or_else(disabled)?;
 
         let name = request.name.clone();
-        let result =
-            users.change_password(request, self.http_server.client(self.head)).await.map_err(|error| match error {
-                ChangeError::NotVerified(error) => Error::from(error),
-                ChangeError::Refused(error) => Error::from(error),
-            });
+        let result = match users.plan_password_change(request, self.http_server.client(self.head)).await {
+            Ok(change) => self.once(users.apply(change)).await,
+            Err(ChangeError::NotVerified(error)) => Err(error.into()),
+            Err(ChangeError::Refused(error)) => Err(error.into()),
+        };
         match &result {
             Ok(()) => self.who.is(&Caller::User(name.into())),
             Err(_) => self.who.claims_to_be(access.known_user(name).await),

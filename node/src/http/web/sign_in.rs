@@ -218,9 +218,10 @@ impl Call<'_> {
         response
     }
 
-    /// The form for a reader whose sign-in is too old for a new secret, or has just ended.
+    /// The answer to a reader whose sign-in is too old for a new secret, or has just ended.
     pub(super) fn sign_in_again(&self, frame: &Frame, reason: &str) -> Response<Body> {
-        self.form(frame, Some((StatusCode::FORBIDDEN, format!("The change failed: {reason}."))))
+        self.keep_form(frame, reason)
+            .unwrap_or_else(|| self.form(frame, Some((StatusCode::FORBIDDEN, format!("The change failed: {reason}.")))))
     }
 
     fn form(&self, frame: &Frame, refusal: Option<Refusal>) -> Response<Body> {

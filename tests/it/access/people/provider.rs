@@ -255,6 +255,23 @@ async fn without_a_refresh_token_each_sign_in_counts() {
 }
 
 #[tokio::test]
+async fn a_form_for_a_new_login_acts_once() {
+    let provider = Provider::start().await;
+    let cluster = start(3, provider.auth(json!({}))).await;
+    provider.set("1", "ann", &["team-pay"]);
+    let page = cookie(&provider.sign_in(&cluster.nodes[0], "1").await.expect(303).unwrap());
+
+    for form in ["form_id=1", "form_id=2&for=api"] {
+        let secret = secret_in(visit(&cluster.nodes[0], &page, "/ui/-/logins", Some(form)).await, "x");
+        let again = visit(&cluster.nodes[1], &page, "/ui/-/logins", Some(form)).await.expect(409).unwrap();
+        assert!(text(&again).contains("This form was already sent"));
+        assert!(may_pull(&cluster.nodes[2], &secret).await);
+    }
+    let list = text(&visit(&cluster.nodes[2], &page, "/ui/-/logins", None).await);
+    assert_eq!(list.matches("Revoke: ").count(), 2, "{list}");
+}
+
+#[tokio::test]
 async fn a_restore_of_an_earlier_moment_keeps_blocks_and_names() {
     let provider = Provider::start().await;
     let mut cluster = start(1, provider.auth(json!({}))).await;

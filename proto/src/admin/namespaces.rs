@@ -44,6 +44,9 @@ pub struct Settings {
     pub namespace: String,
     /// False if it has no settings, repositories, robots or webhooks. Null from a node of release 0.4.0.
     pub exists: Option<bool>,
+    /// Its new name, if it was renamed and pulls of this name are still forwarded.
+    #[serde(default)]
+    pub renamed_to: Option<String>,
     /// Number of changes of its document.
     pub version: u64,
     /// Time of the last one.
@@ -202,6 +205,74 @@ impl HarborFormat {
     pub const EVENTS: [&str; 2] = ["push", "delete"];
 }
 
+/// Changes a webhook. It keeps what the request leaves out, and the events that it has not delivered yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct EditWebhook {
+    /// Name of the namespace.
+    pub namespace: String,
+    /// Name of the webhook.
+    pub name: String,
+    /// New address of the receiver. For another host, a webhook with an `Authorization` header also needs `authorization`.
+    pub url: Option<Password>,
+    /// New value of the header `Authorization`; empty to remove it.
+    pub authorization: Option<Password>,
+    /// New payload format.
+    pub format: Option<WebhookFormat>,
+    /// All its events from now on; empty for all that its format has.
+    pub events: Option<Vec<String>>,
+    /// The `version` that the caller has read. If the webhook has changed since, the request is refused with the difference.
+    pub replaces: Option<String>,
+}
+
+/// The payload formats of a webhook.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum WebhookFormat {
+    /// Notifications in the format of registry:2.
+    #[default]
+    Events,
+    /// Chat messages.
+    Chat,
+    /// Harbor's default format.
+    Harbor,
+    /// Harbor's CloudEvents format.
+    CloudEvents,
+}
+
+impl WebhookFormat {
+    /// The format that these two fields of [`AddWebhook`] or [`Webhook`] select.
+    pub fn of(chat: bool, harbor_format: Option<HarborFormat>) -> Self {
+        match harbor_format {
+            Some(HarborFormat::Default) => Self::Harbor,
+            Some(HarborFormat::CloudEvents) => Self::CloudEvents,
+            None if chat => Self::Chat,
+            None => Self::Events,
+        }
+    }
+
+    /// `None` unless it is one of Harbor's.
+    pub fn harbor(self) -> Option<HarborFormat> {
+        match self {
+            Self::Events | Self::Chat => None,
+            Self::Harbor => Some(HarborFormat::Default),
+            Self::CloudEvents => Some(HarborFormat::CloudEvents),
+        }
+    }
+
+    /// Its name for people.
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Events => "JSON events",
+            Self::Chat => "Chat message",
+            Self::Harbor => "Harbor",
+            Self::CloudEvents => "Harbor (CloudEvents)",
+        }
+    }
+}
+
 /// Deletes a webhook.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -243,7 +314,13 @@ pub struct Webhook {
     pub name: String,
     /// Scheme, host and port of its receiver.
     pub origin: String,
-    /// The user who has added it, or confirmed it last.
+    /// An opaque value that changes with its URL, its `Authorization` header, its format and its events.
+    #[serde(default)]
+    pub version: String,
+    /// True if it sends an `Authorization` header.
+    #[serde(default)]
+    pub has_authorization: bool,
+    /// The user who last added it, confirmed it or changed its URL.
     pub added_by: String,
     /// True if that user has lost their access. It then sends nothing until an owner confirms it.
     #[serde(default)]

@@ -5,7 +5,8 @@ use clap::{Subcommand, ValueEnum};
 use flotilla_proto::admin::{
     access::Password,
     namespaces::{
-        self, AddWebhook, ConfirmWebhook, DeleteWebhook, Delivery, EVENTS, HarborFormat, ListWebhooks, TestWebhook,
+        self, AddWebhook, ConfirmWebhook, DeleteWebhook, Delivery, EVENTS, EditWebhook, HarborFormat, ListWebhooks,
+        TestWebhook, WebhookFormat,
     },
 };
 use serde_json::json;
@@ -43,6 +44,28 @@ pub(crate) enum Webhook {
         #[arg(long = "event", value_name = "EVENT", value_delimiter = ',', value_parser = EVENTS)]
         events: Vec<String>,
         /// File containing the value of the Authorization header
+        #[arg(long, value_name = "FILE")]
+        authorization_file: Option<PathBuf>,
+    },
+    /// Change a webhook
+    ///
+    /// It keeps the settings that you leave out, and the events that it has not delivered yet.
+    #[command(after_help = "flotillactl webhook edit pay deploy --event push,delete")]
+    Edit {
+        /// Namespace name
+        namespace: String,
+        /// Webhook name
+        name: String,
+        /// Destination URL, or `-` to read it from standard input
+        #[arg(long, value_name = "URL")]
+        url: Option<String>,
+        /// Payload format
+        #[arg(long, value_name = "FORMAT")]
+        format: Option<Format>,
+        /// Send only these events; can be repeated
+        #[arg(long = "event", value_name = "EVENT", value_delimiter = ',', value_parser = EVENTS)]
+        events: Option<Vec<String>>,
+        /// File containing the value of the Authorization header; an empty file removes the header
         #[arg(long, value_name = "FILE")]
         authorization_file: Option<PathBuf>,
     },
@@ -89,6 +112,17 @@ pub(crate) enum Format {
     CloudEvents,
 }
 
+impl From<Format> for WebhookFormat {
+    fn from(format: Format) -> Self {
+        match format {
+            Format::Events => Self::Events,
+            Format::Chat => Self::Chat,
+            Format::Harbor => Self::Harbor,
+            Format::CloudEvents => Self::CloudEvents,
+        }
+    }
+}
+
 pub(crate) async fn run(node: &Node, command: Webhook) -> anyhow::Result<ExitCode> {
     let asked = node.open()?;
     match command {
@@ -99,16 +133,25 @@ pub(crate) async fn run(node: &Node, command: Webhook) -> anyhow::Result<ExitCod
             })?
         }
         Webhook::Add { namespace, name, url, format, chat, events, authorization_file } => {
-            let url = Password(if url == "-" { policy::read(Path::new("-"))? } else { url });
+            let url = read_url(url)?;
             let authorization = authorization_file.as_deref().map(policy::read).transpose()?.map(Password);
             let chat = chat || format == Format::Chat;
-            let format = match format {
-                Format::Events | Format::Chat => None,
-                Format::Harbor => Some(HarborFormat::Default),
-                Format::CloudEvents => Some(HarborFormat::CloudEvents),
-            };
+            let format = WebhookFormat::from(format).harbor();
             asked.ask(AddWebhook { namespace, name: name.clone(), url, authorization, chat, format, events }).await?;
             node.show(&json!({ "added": name }), |_| output::line(&format!("the webhook {name} is added")))?;
+        }
+        Webhook::Edit { namespace, name, url, format, events, authorization_file } => {
+            let request = EditWebhook {
+                namespace,
+                name: name.clone(),
+                url: url.map(read_url).transpose()?,
+                authorization: authorization_file.as_deref().map(policy::read).transpose()?.map(Password),
+                format: format.map(WebhookFormat::from),
+                events,
+                replaces: None,
+            };
+            asked.ask(request).await?;
+            node.show(&json!({ "edited": name }), |_| output::line(&format!("the webhook {name} is saved")))?;
         }
         Webhook::Test { namespace, name } => {
             let delivery = asked.ask(TestWebhook { namespace, name }).await?;
@@ -125,6 +168,10 @@ pub(crate) async fn run(node: &Node, command: Webhook) -> anyhow::Result<ExitCod
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn read_url(argument: String) -> anyhow::Result<Password> {
+    Ok(Password(if argument == "-" { policy::read(Path::new("-"))? } else { argument }))
 }
 
 fn outcome(delivery: &Delivery) -> String {

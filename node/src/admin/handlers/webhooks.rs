@@ -5,7 +5,7 @@ use crate::{admin::names, auth::suspension, webhooks::namespace as webhooks};
 use flotilla_metadata::View;
 use flotilla_proto::{
     admin::namespaces::{
-        AddWebhook, ConfirmWebhook, DeleteWebhook, Delivery, HarborFormat, ListWebhooks, TestWebhook, Webhook,
+        AddWebhook, ConfirmWebhook, DeleteWebhook, Delivery, EditWebhook, ListWebhooks, TestWebhook, Webhook,
     },
     browse::Time,
     metadata::{ALL_WEBHOOKS_MAX, WEBHOOKS_MAX},
@@ -26,10 +26,9 @@ impl Handler for ListWebhooks {
             let target = record.target.unwrap_or_default();
             Webhook {
                 problem: webhooks::usable_url(&target, &hosts).err().or_else(|| suspended.clone()),
-                harbor_format: target.harbor_format.map(|_| match target.harbor_format() {
-                    wire::HarborFormat::Default => HarborFormat::Default,
-                    wire::HarborFormat::CloudEvents => HarborFormat::CloudEvents,
-                }),
+                harbor_format: webhooks::format_of(&target).harbor(),
+                version: webhooks::version(&target),
+                has_authorization: !target.authorization.is_empty(),
                 name,
                 origin: target.origin,
                 added_by: target.added_by,
@@ -69,6 +68,28 @@ impl Handler for AddWebhook {
         {
             added.run(context).await?;
             refuse!(Denied, "you no longer own this namespace");
+        }
+        Ok(())
+    }
+}
+
+impl Handler for EditWebhook {
+    const PERMISSIONS: &[Requirement<Self>] = permissions![OwnNamespace(namespace)];
+    const EFFECT: Effect<Self> = Effect::Changes(|request| webhook_event("edit", &request.namespace, &request.name));
+
+    async fn run(self, context: &Context) -> Result<()> {
+        let (namespace, name) = (self.namespace.clone(), self.name.clone());
+        let view = context.view().await?;
+        let present = target_of(&view, &namespace, &name)?;
+        let target = webhooks::edited(&present, self, context.who(), &webhooks::allowed_hosts(&view)?)?;
+        drop(view);
+        if target == present {
+            return Ok(());
+        }
+
+        let command = wire::SetWebhook { namespace, name, expected_id: present.id, target: Some(target) };
+        if context.change(command).await?.count == 0 {
+            refuse!(Outdated, "somebody else has just changed this webhook");
         }
         Ok(())
     }
@@ -147,7 +168,7 @@ async fn add(context: &Context, asked: AddWebhook) -> Result<()> {
         return Ok(());
     }
     if context.metadata().view()?.webhook(&namespace, &name)?.is_some() {
-        refuse!(AlreadyExists, "there is a webhook {name} already: delete it first, or choose another name");
+        refuse!(AlreadyExists, "there is a webhook {name} already: edit it, or choose another name");
     }
     refuse!(Conflict, "a namespace has at most {WEBHOOKS_MAX} webhooks, and the registry {ALL_WEBHOOKS_MAX}");
 }

@@ -1,10 +1,9 @@
 //! The confirmation of retention rules. A risky removal that would begin at once needs it. Without it, the breaker counts what
 //! goes later.
 
-use super::records::Error;
+use super::{Obstacle, records::Error};
 use flotilla_client::words::count;
 use flotilla_proto::admin::retention::Removals;
-use flotilla_proto::refuse;
 use flotilla_proto::{metadata::CONTENT_LEVEL, wire::metadata as wire};
 
 pub(super) fn retention(policy: &wire::Policy) -> &[wire::RetentionRule] {
@@ -51,14 +50,8 @@ pub(super) fn confirm(
     let now = removals.now();
     if removals.needs_number && removes != Some(now) {
         let untagged = (removals.untagged > 0).then(|| format!(" and {}", count(removals.untagged, "untagged image")));
-        refuse!(
-            Unconfirmed,
-            "this would remove {} of {}{}, so nothing was changed: read the list of `flotillactl policy plan`, and apply with \
-             the number that it prints",
-            removals.tags,
-            count(removals.all_tags, "tag"),
-            untagged.unwrap_or_default()
-        );
+        let tags = format!("{} of {}", removals.tags, count(removals.all_tags, "tag"));
+        return Err(Obstacle::UnconfirmedPolicyRemovals { removals: tags + &untagged.unwrap_or_default() }.into());
     }
     record.admitted = removes.filter(|removes| *removes == now).unwrap_or(0);
     record.confirmed = record.retention_version > 0 && removals.number.is_none_or(|number| removes == Some(number));

@@ -35,11 +35,11 @@ use std::{
 
 const RULES_MAX: usize = 5_000;
 /// Longest name of a user or a group in bytes.
-const NAME_BYTES_MAX: usize = 512;
+pub(crate) const NAME_BYTES_MAX: usize = 512;
 /// Largest policy in bytes, with all aliases written out.
 const EXPANDED_BYTES_MAX: usize = 2 * POLICY_BYTES_MAX;
 /// Longest contact in bytes. Refusals repeat it.
-const CONTACT_BYTES_MAX: usize = 200;
+pub(crate) const CONTACT_BYTES_MAX: usize = 200;
 /// Maximum number of mistakes that are named.
 const MISTAKES_MAX: usize = 200;
 /// Longest word that is checked for a typo.

@@ -19,7 +19,7 @@ pub(crate) use namespaces::Author;
 pub(crate) use ownership::OwnershipChange;
 
 use super::{
-    Access, StoredLogins,
+    Access, Obstacle, StoredLogins,
     confirmation::{confirm, succeed, weigh},
     document::{self, Document},
     open_rules,
@@ -29,9 +29,12 @@ use super::{
     robots::{Allowed, Robots},
     suspension::{self, SuspensionPlan},
 };
-use crate::{retention, warning::Warning};
+use crate::{
+    retention::{self, forecast::Forecast},
+    warning::Warning,
+};
 use flotilla_metadata::{self as metadata, View, clock};
-use flotilla_proto::{admin::Refused, refuse};
+use flotilla_proto::refuse;
 
 use flotilla_proto::{
     admin::{
@@ -156,11 +159,7 @@ impl AccessManagement<'_> {
         removes: Option<u64>,
     ) -> Result<Plan, Error> {
         let (plan, record) = self.prepare(text).await?;
-        let late = || {
-            Error::Refused(Refused::Outdated(format!(
-                "somebody else has replaced version {replaces} of the policy: plan again"
-            )))
-        };
+        let late = || Error::from(Obstacle::PolicyReplaced(replaces));
         if plan.version != replaces {
             return Err(late());
         }
@@ -216,8 +215,9 @@ impl AccessManagement<'_> {
             true => Arc::new(retention::Rules::new(next.clone(), view.mono()?)),
             false => retention::Latest::default().of(&view)?,
         };
-        let (removals, warnings) = self.records.scan(move |view| rules.plan(view)).await?;
+        let Forecast { removals, caused, warnings } = self.records.scan(move |view| rules.plan(view)).await?;
         plan.removals = removals.map(|removals| weigh(removals, next));
+        plan.caused_removals = caused;
         plan.warnings.extend(warnings);
 
         let next = next.clone();

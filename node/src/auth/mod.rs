@@ -66,7 +66,7 @@ pub(crate) use lookup::{ANONYMOUS, Lookup};
 pub(crate) use management::AccessManagement;
 pub(crate) use management::{Audience, Author, OwnershipChange, declared, rename};
 pub(crate) use obstacle::Obstacle;
-pub(crate) use pattern::{covers, matches};
+pub(crate) use pattern::{covers, is_pattern, matches};
 pub(crate) use policy::Role;
 pub(crate) use policy::{Denied, Policy, Rule, Who};
 pub(crate) use records::Error;

@@ -1,5 +1,6 @@
-//! Refusals of the operations on accounts and namespaces.
+//! Refusals of the operations on accounts, robots, namespaces, repositories and the policy.
 
+use flotilla_client::words::shell_word;
 use flotilla_proto::admin::Refused;
 
 /// A refusal whose next step differs between the CLI and the web UI. `Display` gives the text for the CLI and the API, and
@@ -33,6 +34,45 @@ pub(crate) enum Obstacle {
     UnconfirmedRemovals { now: u64, later: u64 },
     #[error("nothing was changed, because the plan has changed since the preview: run the command again to review it")]
     PlanChanged,
+    /// `removals` says how many tags and images.
+    #[error(
+        "this would remove {removals}, so nothing was changed: read the list of `flotillactl policy plan`, and apply with the \
+         number that it prints"
+    )]
+    UnconfirmedPolicyRemovals { removals: String },
+    #[error("somebody else has replaced version {0} of the policy: plan again")]
+    PolicyReplaced(u64),
+    #[error("a namespace needs a policy: see flotillactl policy apply")]
+    NamespaceNeedsPolicy,
+    #[error(
+        "this registry has no users and does not require authentication; define an access policy first: flotillactl policy get > \
+         policy.yml, edit it, flotillactl policy apply policy.yml"
+    )]
+    RobotNeedsPolicy,
+    #[error("the life must be a time like 12h or 90d, at most 3650d, or `never`")]
+    InvalidSecretLife,
+    #[error("the policy limits the life of a secret to {limit}")]
+    SecretLifeTooLong { limit: String },
+    /// `holder` says which source of users has the name.
+    #[error("{holder}. Choose another name, or add --force to take this one")]
+    UserNameHeld { holder: String },
+    #[error(
+        "{0} belongs to a removed or blocked account. Remove what is granted to this name, then free it with \
+         `flotillactl account release {word}`",
+        word = shell_word(.0)
+    )]
+    UserNameBlocked(String),
+    #[error("{image} points to another image: choose another tag, or set the option `replace`")]
+    TagTaken { image: String },
+    #[error("nothing was changed, because {image} no longer points to the expected image")]
+    TagMoved { image: String },
+    /// `warning` says which trust rule would block the image.
+    #[error("{warning}; nothing was changed. To set the tag anyway, add `allow_blocked`")]
+    BlockedAtTarget { warning: String },
+    #[error("nothing was deleted, because {0} has changed since it was shown: review it and try again")]
+    RepositoryChanged(String),
+    #[error("the name {0} is in use: choose another one with --as, and copy the images back with `flotillactl copy`")]
+    RepositoryNameInUse(String),
 }
 
 impl Obstacle {
@@ -45,9 +85,17 @@ impl Obstacle {
             | Self::NameNotBound
             | Self::UnknownNamespace(_) => Refused::NotFound,
             Self::NamespaceInUse(_) => Refused::AlreadyExists,
-            Self::NoOwner(_) => Refused::Invalid,
-            Self::ImagesRunning { .. } | Self::UnconfirmedRemovals { .. } => Refused::Unconfirmed,
-            Self::PlanChanged => Refused::Outdated,
+            Self::NoOwner(_) | Self::InvalidSecretLife => Refused::Invalid,
+            Self::SecretLifeTooLong { .. } => Refused::Denied,
+            Self::NamespaceNeedsPolicy | Self::RobotNeedsPolicy => Refused::Conflict,
+            Self::ImagesRunning { .. } | Self::UnconfirmedRemovals { .. } | Self::UnconfirmedPolicyRemovals { .. } => {
+                Refused::Unconfirmed
+            }
+            Self::PlanChanged | Self::PolicyReplaced(_) => Refused::Outdated,
+            Self::UserNameHeld { .. } | Self::TagTaken { .. } | Self::RepositoryNameInUse(_) => Refused::AlreadyExists,
+            Self::UserNameBlocked(_) => Refused::Conflict,
+            Self::BlockedAtTarget { .. } => Refused::Unconfirmed,
+            Self::TagMoved { .. } | Self::RepositoryChanged(_) => Refused::Outdated,
         };
         kind(self.to_string())
     }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 const SEPARATORS: [char; 2] = ['/', ':'];
 
 /// True if a pattern can match any name of a repository.
-pub(super) fn is_pattern(text: &str) -> bool {
+pub(crate) fn is_pattern(text: &str) -> bool {
     text.replace('*', "x").parse::<RepositoryName>().is_ok()
 }
 

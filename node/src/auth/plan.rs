@@ -25,6 +25,8 @@ pub(crate) struct DocumentPlan {
     pub(crate) warnings: Vec<Warning>,
     pub(crate) mistakes: Vec<ValidationError>,
     pub(crate) removals: Option<Removals>,
+    /// The part of `removals` that this change causes. The API does not have it.
+    pub(crate) caused_removals: Removals,
     pub(crate) blocks: Option<Blocks>,
 }
 
@@ -90,7 +92,7 @@ fn lines(values: &[impl ToString]) -> Vec<String> {
 
 impl From<DocumentPlan> for Plan {
     fn from(plan: DocumentPlan) -> Self {
-        let DocumentPlan { version, is_new, changes, warnings, mistakes, removals, blocks } = plan;
+        let DocumentPlan { version, is_new, changes, warnings, mistakes, removals, caused_removals: _, blocks } = plan;
         Self { version, is_new, changes: lines(&changes), warnings: lines(&warnings), mistakes, removals, blocks }
     }
 }

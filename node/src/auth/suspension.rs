@@ -31,7 +31,7 @@ pub(crate) fn explain(view: &View, namespace: &str) -> Result<Option<String>, me
     let is_suspended = find(&policy.suspensions, namespace, &view.document(namespace)?).is_some();
     Ok(is_suspended.then(|| format!(
         "{namespace} is suspended, because the policy has removed its former owners: its document grants no permissions and its \
-         webhooks send nothing, until the policy brings one back, or an admin runs `flotillactl namespace transfer`"
+         webhooks send nothing, until the policy brings one back, or an admin transfers the namespace"
     )))
 }
 
@@ -142,7 +142,7 @@ pub(super) fn plan(view: &View, next: wire::Policy) -> Result<SuspensionPlan, me
 
     if newly_suspended > 0 {
         plan.warnings.insert(0, format!(
-            "no owner stays in {}; a suspension ends when a former owner returns, or by `flotillactl namespace transfer`",
+            "no owner stays in {}; a suspension ends when a former owner returns, or when an admin transfers the namespace",
             count(newly_suspended, "namespace")
         ).into());
     }

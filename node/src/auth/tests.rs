@@ -84,7 +84,10 @@ async fn a_document_keeps_its_comments_and_replaces_only_its_version() {
     assert_eq!((plan.version, plan.changes.len(), plan.warnings.len()), (1, 3, 2), "{plan:?}");
     let got = management.policy().await.unwrap().text;
     assert_eq!(got, format!("version: 1\n{FIRST}"));
-    assert!(matches!(management.apply(None, FIRST, 0, None).await, Err(Error::Refused(Refused::Outdated(_)))));
+    assert!(matches!(
+        management.apply(None, FIRST, 0, None).await,
+        Err(Error::Obstacle(super::Obstacle::PolicyReplaced(0)))
+    ));
     assert!(!management.plan(FIRST).await.unwrap().is_new);
 
     let [mine, theirs] = ["bob", "eve"].map(|user| got.replace("ann", user));

@@ -1,7 +1,7 @@
 //! The effect of rules on the present content, for the plan of a policy.
 
 use super::{
-    RetentionDecision, Rules, names,
+    Latest, RetentionDecision, Rules, names,
     overridden::Overridden,
     patterns::{self, RuleKind},
     reasons::{explain, time_at},
@@ -35,10 +35,19 @@ const OTHERS_MAX: usize = 1_000;
 /// A tag with a recorded pull within this time is probably in use. The record may be a day older than the last pull.
 const RECENT_MS: u64 = 48 * HOUR_MS;
 
+/// What rules would do to the present content.
+pub(crate) struct Forecast {
+    /// `None` without retention rules.
+    pub(crate) removals: Option<Removals>,
+    /// Those that the rules in force would not make, or would make later.
+    pub(crate) caused: Removals,
+    pub(crate) warnings: Vec<Warning>,
+}
+
 impl Rules {
     /// The tags that retention removes if it runs now, and warnings. Reads all tags of the repositories that its rules name.
     /// The rules of a namespace give the result for that namespace, and those of a policy for all, with their documents.
-    pub(crate) fn plan(&self, view: &View) -> Result<(Option<Removals>, Vec<Warning>), Error> {
+    pub(crate) fn plan(&self, view: &View) -> Result<Forecast, Error> {
         let (cluster, mut warnings) = (view.cluster()?, Vec::<Warning>::new());
         let own = self.document.as_ref().map(|document| document.namespace.as_str());
         let folder = own.map(|name| format!("{name}/")).unwrap_or_default();
@@ -63,11 +72,13 @@ impl Rules {
         }
         warnings.extend(self.pattern_warnings(view, own, &folder)?);
         if self.retention.is_empty() && (own.is_some() || !self.has_any_retention(&cluster)) {
-            return Ok((None, warnings));
+            return Ok(Forecast { removals: None, caused: Removals::default(), warnings });
         }
         warnings.extend(self.obstacle(&cluster).map(Warning::from));
         warnings.extend(self.untagged_risk(view.gc()?.0.untagged_ms > 0));
         let mut removals = Removals::default();
+        let mut caused = Removals::default();
+        let in_force = Latest::default();
         let mut after_takeover = TakeoverPlan::default();
         let mut idle: BTreeSet<usize> =
             (1..=self.retention.len()).filter(|number| self.retention_origin(*number).namespace == own).collect();
@@ -103,7 +114,15 @@ impl Rules {
                     overridden.add(view, (name.as_str(), &repository), &decisions)?;
                 }
                 takeover::add_fates(&mut after_takeover, name.as_str(), &decisions, cluster.mono);
-                add(&mut removals, rules, view, (name.as_str(), &repository), decisions)?;
+
+                let place = (name.as_str(), &repository);
+                let hastened = rules.hastened(&*in_force.at(view, name.as_str())?, view, place, &decisions)?;
+                let last_tag = add(&mut removals, rules, view, place, decisions)?;
+                note_emptied(&mut removals, name.as_str(), last_tag);
+                if !hastened.is_empty() {
+                    add(&mut caused, rules, view, place, hastened)?;
+                    note_emptied(&mut caused, name.as_str(), last_tag);
+                }
             }
         }
         warnings.extend(overridden.iter().flat_map(Overridden::warnings).map(Warning::Other));
@@ -116,7 +135,38 @@ impl Rules {
             idle.iter()
                 .map(|number| format!("retention {} matches no existing tag", self.retention_origin(*number)).into()),
         );
-        Ok((Some(removals), warnings))
+        caused.all_tags = removals.all_tags;
+        Ok(Forecast { removals: Some(removals), caused, warnings })
+    }
+
+    /// Those `decisions` of these rules that remove something which the rules `in_force` keep, or remove later.
+    fn hastened(
+        &self,
+        in_force: &Self,
+        view: &View,
+        (name, repository): (&str, &Repository),
+        decisions: &[RetentionDecision],
+    ) -> Result<Vec<RetentionDecision>, Error> {
+        let are_same = self.retention == in_force.retention
+            && self.immutable == in_force.immutable
+            && self.retention_matches_digest_tags(name) == in_force.retention_matches_digest_tags(name);
+        if are_same || !decisions.iter().any(RetentionDecision::is_outranked) {
+            return Ok(Vec::new());
+        }
+
+        let present = in_force.all_fates(view, (name, repository))?;
+        let removal_times: BTreeMap<_, u64> = present
+            .iter()
+            .filter(|decision| decision.is_outranked())
+            .map(|decision| ((decision.tag.name.as_str(), decision.digest), decision.until_mono))
+            .collect();
+
+        let mono = view.mono()?;
+        let is_hastened = |decision: &&RetentionDecision| {
+            let present_time = removal_times.get(&(decision.tag.name.as_str(), decision.digest));
+            decision.is_outranked() && present_time.is_none_or(|time| decision.until_mono.max(mono) < *time)
+        };
+        Ok(decisions.iter().filter(is_hastened).cloned().collect())
     }
 
     /// The tags and untagged images of a repository that the rules remove, each with true if that is due now.
@@ -222,6 +272,23 @@ fn doubt(name: &str, decisions: &[RetentionDecision]) -> Option<String> {
     ))
 }
 
+/// What retention does to the last tag of a repository.
+#[derive(Clone, Copy)]
+enum LastTag {
+    Stays,
+    RemovedNow,
+    RemovedLater,
+}
+
+fn note_emptied(removals: &mut Removals, name: &str, last_tag: LastTag) {
+    let list = match last_tag {
+        LastTag::Stays => return,
+        LastTag::RemovedNow => &mut removals.emptied,
+        LastTag::RemovedLater => &mut removals.emptied_later,
+    };
+    list.extend((list.len() < OTHERS_MAX).then(|| name.to_owned()));
+}
+
 /// Adds the fates of one repository.
 fn add(
     removals: &mut Removals,
@@ -229,7 +296,7 @@ fn add(
     view: &View,
     (name, repository): (&str, &Repository),
     decisions: Vec<RetentionDecision>,
-) -> Result<(), Error> {
+) -> Result<LastTag, Error> {
     let mono = view.mono()?;
     let mut due = Vec::new();
     let mut going = BTreeSet::new();
@@ -275,12 +342,11 @@ fn add(
     removals.all_tags += repository.tags;
     removals.bytes = removals.bytes.saturating_add(freed(view, repository.id, &due)?);
     let stays = |tag: &str| !going.contains(tag) && !view.is_attachment(name, tag);
-    if !going.is_empty() && view.list_tags(Order::Name, repository.id, &[], 1, &stays)?.is_empty() {
-        let is_now = due.iter().filter(|decision| !decision.is_untagged()).count() == going.len();
-        let list = if is_now { &mut removals.emptied } else { &mut removals.emptied_later };
-        list.extend((list.len() < OTHERS_MAX).then(|| name.to_owned()));
+    if going.is_empty() || !view.list_tags(Order::Name, repository.id, &[], 1, &stays)?.is_empty() {
+        return Ok(LastTag::Stays);
     }
-    Ok(())
+    let is_now = due.iter().filter(|decision| !decision.is_untagged()).count() == going.len();
+    Ok(if is_now { LastTag::RemovedNow } else { LastTag::RemovedLater })
 }
 
 /// Bytes by which the usage falls without these tags and images.

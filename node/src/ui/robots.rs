@@ -1,22 +1,22 @@
 //! Pages about robots.
 
+mod forms;
+
+pub(crate) use forms::{PermissionsForm, RobotForm};
+
 use super::{
     Frame, confirmation,
-    frame::command,
+    frame::{alert, command},
+    namespace::Tab,
     words::{ago, sentence, until},
 };
 use crate::ui::form_id;
 use flotilla_client::words::shell_word;
-use flotilla_proto::admin::access::{CreateRobot, Credentials, LIFE, OVERLAP, Robot, Robots};
+use flotilla_proto::admin::access::{Credentials, OVERLAP, Robot, Robots};
 use maud::{Markup, html};
 
 /// Path of the list, after `/ui/`.
 pub(crate) const PATH: &str = "-/robots";
-/// Number of managed patterns that the form names.
-const PATTERNS_MAX: usize = 10;
-/// The rights in the form. Only admins are offered more than the first few.
-const RIGHTS: [&str; 5] = ["pull", "push", "delete", "scan", "report"];
-const RIGHTS_OF_TEAMS: usize = 3;
 /// Number of warnings about expiring secrets that a page shows.
 const WARNINGS_MAX: usize = 10;
 
@@ -26,20 +26,20 @@ pub(crate) fn page(
     frame: &Frame,
     list: &Robots,
     managed: &[String],
-    typed: &CreateRobot,
+    typed: &RobotForm,
     failure: Option<&str>,
     expiring: &[String],
 ) -> Markup {
     let content = html! {
         div.head { div { h1 { "Robot accounts" } p.facts { "Use robot accounts for CI jobs and other automation." @if !managed.is_empty() { " A robot account that you create never has more permissions than your team." } } } }
-        @if let Some(failure) = failure { p.note.bad role="alert" { "The change failed: " (failure) "." } }
+        (alert(frame, failure))
         (expiry_warnings(frame, expiring))
         div.two {
             ul.card.plain {
-                @for robot in &list.robots { (row(frame, robot)) }
+                @for robot in &list.robots { (row(frame, robot, None)) }
                 @if list.robots.is_empty() { li { "Your repositories have no robot accounts yet." } }
             }
-            (creation(frame, managed, typed))
+            (typed.write(frame, managed))
         }
     };
     frame.page("Robot accounts", &content)
@@ -54,23 +54,9 @@ pub(super) fn expiry_warnings(frame: &Frame, warnings: &[String]) -> Markup {
     }
 }
 
-pub(crate) fn edit_form(frame: &Frame, name: &str, allow: &[String], failure: Option<&str>) -> Markup {
-    let title = format!("Permissions for {name}");
-    let content = html! {
-        form.card.question method="post" action=(frame.path(&format!("{PATH}/edit"))) {
-            (form_id::field())
-            h1 { (title) }
-            @if let Some(failure) = failure { p.note.bad role="alert" { "The change failed: " (failure) "." } }
-            input type="hidden" name="name" value=(name);
-            label {
-                "One entry per line"
-                textarea name="allow" rows="6" spellcheck="false" required { (allow.join("\n")) }
-                small { "For example, " code { "pay/**:pull,push" } " or " code { "base/**:pull" } ". The secret does not change." }
-            }
-            div.buttons { a.btn href=(frame.path(PATH)) { "Cancel" } button.btn.main { "Save" } }
-        }
-    };
-    frame.page(&title, &content)
+/// Path after `/ui/` of the robots of a namespace, or else of all the reader's robots.
+fn list_path(namespace: Option<&str>) -> String {
+    namespace.map_or_else(|| PATH.to_owned(), |name| Tab::Robots.path(name))
 }
 
 /// Confirms an edit whose patterns may be mistakes.
@@ -86,63 +72,12 @@ pub(crate) fn edited(frame: &Frame, name: &str, warnings: &[String]) -> Markup {
     frame.page(&title, &content)
 }
 
-/// The form for a new robot. `managed` is empty for an admin.
-pub(super) fn creation(frame: &Frame, managed: &[String], typed: &CreateRobot) -> Markup {
-    // The first entry has the ticked rights. Entries with others come from the field for pulls.
-    let entries: Vec<(&str, &str)> = typed.allow.iter().filter_map(|entry| entry.split_once(':')).collect();
-    let ticked = entries.first().map_or("pull", |(_, rights)| rights);
-    let patterns_with = |has_ticked: bool| {
-        let chosen = entries.iter().filter(|(_, rights)| (*rights == ticked) == has_ticked);
-        chosen.map(|(pattern, _)| *pattern).collect::<Vec<_>>().join(" ")
-    };
-    let is_admin = managed.is_empty();
-    let rights = if is_admin { &RIGHTS[..] } else { &RIGHTS[..RIGHTS_OF_TEAMS] };
-
-    html! {
-        form.card method="post" action=(frame.path(PATH)) {
-            (form_id::field())
-            h2 { "New robot account" }
-            div.text {
-                label { "Name" input type="text" name="name" value=(typed.name) placeholder="ci" spellcheck="false" required; }
-                label {
-                    "Repositories"
-                    input type="text" name="repositories" value=(patterns_with(true))
-                        placeholder=(managed.first().map_or("team/**", String::as_str)) spellcheck="false" required;
-                    small {
-                        "Names or patterns, separated by spaces."
-                        @if !is_admin {
-                            " You manage " (managed[..managed.len().min(PATTERNS_MAX)].join(", "))
-                            @if managed.len() > PATTERNS_MAX { " and more" } "."
-                        }
-                    }
-                }
-                fieldset.links {
-                    legend { "Permissions" }
-                    @for right in rights { label {
-                        input type="checkbox" name="right" value=(right) checked[ticked.split(',').any(|own| own == *right)];
-                        " " (right)
-                    } }
-                }
-                label {
-                    "Additional pull access"
-                    input type="text" name="pulls" value=(patterns_with(false)) spellcheck="false";
-                    small { "Optional. A team robot account with push permission can also pull whatever all users can pull." }
-                }
-                label {
-                    "Secret expires after"
-                    input type="text" name="life" value=[&typed.life];
-                    small { "For example, 12h, 30d or never. Defaults to " (LIFE) ", or less if the policy limits it." }
-                }
-                button.btn.main { "Create" }
-            }
-        }
-    }
-}
-
-pub(super) fn row(frame: &Frame, robot: &Robot) -> Markup {
+/// `namespace` is set in the list of a namespace.
+pub(super) fn row(frame: &Frame, robot: &Robot, namespace: Option<&str>) -> Markup {
+    let full_name = robot.full_name();
     html! { li {
         div {
-            b { (robot.full_name()) } @if robot.expired { " " span.tag.bad { "expired" } }
+            b { (full_name) } @if robot.expired { " " span.tag.bad { "expired" } }
             @if robot.lost_permissions.is_some() { " " span.tag.bad { "permissions lost" } }
             @for entry in &robot.allow { small { code { (entry) } } }
             @if let Some(reason) = &robot.lost_permissions { small { (sentence(reason)) } }
@@ -155,12 +90,13 @@ pub(super) fn row(frame: &Frame, robot: &Robot) -> Markup {
             }
         }
         @if frame.manages {
-            a.btn href=(frame.query(&format!("{PATH}/edit"), &[("name", &robot.full_name())])) aria-label={ "Edit: " (robot.name) } { "Edit" }
+            @let query = [("name", full_name.as_str()), ("namespace", namespace.unwrap_or_default())];
+            a.btn href=(frame.query(&format!("{PATH}/edit"), &query)) aria-label={ "Edit: " (robot.name) } { "Edit" }
         }
         @for (action, text) in [("rotate", "Rotate secret"), ("delete", "Delete")].into_iter().filter(|_| frame.manages) {
             form method="post" action=(frame.path(&format!("{PATH}/{action}"))) {
                 (form_id::field())
-                button.btn.remove[action == "delete"] name="name" value=(robot.full_name()) aria-label={ (text) ": " (robot.name) } { (text) }
+                button.btn.remove[action == "delete"] name="name" value=(full_name) aria-label={ (text) ": " (robot.name) } { (text) }
             }
         }
     } }

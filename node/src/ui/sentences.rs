@@ -1,6 +1,6 @@
 //! Rules, changes and obstacles in the words of the web UI.
 
-use super::Frame;
+use super::{Frame, namespace::tag_list};
 use crate::{
     auth::{
         Obstacle,
@@ -53,6 +53,38 @@ pub(crate) fn obstacle(obstacle: &Obstacle) -> String {
             "the namespace has changed since the preview, so nothing was applied; review the new preview below"
                 .to_owned()
         }
+        Obstacle::UserNameHeld { holder } => {
+            format!("{holder}; choose another name, or select “Add even if this name exists in htpasswd, LDAP or OIDC”")
+        }
+        Obstacle::UserNameBlocked(name) => {
+            format!("{name} belongs to a removed or blocked account; open it under “Accounts” to release the name")
+        }
+        Obstacle::TagTaken { image } => {
+            format!("{image} points to another image; choose another tag, or select “Replace the tag if it exists”")
+        }
+        Obstacle::TagMoved { image } => {
+            format!("{image} has moved since this form was shown, so it was not replaced; review its new image below")
+        }
+        Obstacle::BlockedAtTarget { warning } => format!("{warning}; submit the form again to confirm"),
+        Obstacle::RepositoryChanged(name) => {
+            format!("{name} has changed since this page was shown, so nothing was deleted; review it and confirm again")
+        }
+        Obstacle::RepositoryNameInUse(name) => {
+            format!("a new repository has the name {name}; an admin can restore the deleted one under another name")
+        }
+        Obstacle::UnconfirmedPolicyRemovals { removals } => {
+            format!("retention would delete {removals}; choose “Preview changes” again to confirm")
+        }
+        Obstacle::PolicyReplaced(version) => format!(
+            "someone else has replaced version {version} of the policy; choose “Preview changes” to merge their changes into your draft"
+        ),
+        Obstacle::NamespaceNeedsPolicy | Obstacle::RobotNeedsPolicy => {
+            "the registry has no access policy yet; an operator must apply one first (see docs/policy.md)".to_owned()
+        }
+        Obstacle::InvalidSecretLife => {
+            "“Secret expires after” must be a duration such as 12h or 90d, at most 3650d, or never".to_owned()
+        }
+        Obstacle::SecretLifeTooLong { limit } => format!("the policy limits “Secret expires after” to {limit}"),
         Obstacle::UnconfirmedRemovals { now, later } => {
             format!("retention would delete {now} now and {later} later; preview the change again to confirm")
         }
@@ -87,6 +119,10 @@ fn listing(lead: &str, items: &[String]) -> Option<String> {
     (!items.is_empty()).then(|| format!("{lead} {}", items.join(", ")))
 }
 
+fn tag_listing(lead: &str, patterns: &[String]) -> Option<String> {
+    (!patterns.is_empty()).then(|| format!("{lead} {}", tag_list::write(patterns)))
+}
+
 fn joined<const N: usize>(phrases: [Option<String>; N]) -> String {
     phrases.into_iter().flatten().collect()
 }
@@ -101,8 +137,8 @@ fn access_rule(wire::PolicyRule { repositories, users, rights, tags, except }: &
         Some(subject),
         listing(" can", rights),
         listing(" in", repositories),
-        listing(", but can change only tags matching", tags),
-        listing(" except", except),
+        tag_listing(", but can change only tags matching", tags),
+        tag_listing(" except", except),
     ])
 }
 
@@ -110,8 +146,8 @@ fn tag_set(wire::TagSet { repositories, except_repositories, tags, except }: &wi
     joined([
         listing("In", repositories),
         listing(" excluding", except_repositories),
-        listing(&format!(", {verb} tags matching"), tags),
-        listing(" except", except),
+        tag_listing(&format!(", {verb} tags matching"), tags),
+        tag_listing(" except", except),
     ])
 }
 

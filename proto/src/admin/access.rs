@@ -382,6 +382,9 @@ pub struct EditRobot {
     pub name: String,
     /// All its permissions from now on, like `pay/**:pull,push`.
     pub allow: Vec<String>,
+    /// The permissions that the caller has read. If it has others by now, the request is refused with the difference.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<Vec<String>>,
 }
 
 /// Asks for a warning about each of the caller's robots that is in use, and whose secret expires soon or has expired.

@@ -69,7 +69,7 @@ pub(crate) async fn run(node: &Node, command: Robot) -> anyhow::Result<()> {
             Ok(())
         }
         Robot::Edit { name, allow } => {
-            let request = EditRobot { name: plain(&name), allow: allow.clone() };
+            let request = EditRobot { name: plain(&name), allow: allow.clone(), replaces: None };
             node.show(&asked.ask(request).await?, |robot| {
                 output::line(&format!("the robot {} now has: {}", robot.full_name(), robot.allow.join(" ")))
             })?;

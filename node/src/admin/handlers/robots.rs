@@ -4,7 +4,7 @@ use super::prelude::*;
 use crate::{
     admin::context::Sender,
     auth::{
-        Caller,
+        Caller, Obstacle,
         robots::{self, Manager, Robots},
     },
     retention::patterns,
@@ -140,11 +140,7 @@ pub(super) fn manager(context: &Context) -> Result<Manager> {
 async fn ensure_rules_are_chosen(context: &Context) -> Result<()> {
     let has_policy = context.management()?.policy().await?.version > 0;
     if !has_policy && !context.access().checks_credentials() {
-        refuse!(
-            Conflict,
-            "this registry has no users and does not require authentication; define an access policy first: flotillactl \
-             policy get > policy.yml, edit it, flotillactl policy apply policy.yml"
-        );
+        return Err(Obstacle::RobotNeedsPolicy.into());
     }
     Ok(())
 }

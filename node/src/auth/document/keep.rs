@@ -184,11 +184,7 @@ impl Reader {
     /// A list that must have an item.
     fn patterns(&mut self, place: &str, rule: &Value, key: &str, all: &str) -> Vec<String> {
         if rule[key].is_null() || rule[key].as_array().is_some_and(Vec::is_empty) {
-            self.note(
-                place,
-                format!("`{key}` is missing"),
-                format!("name some, or write `{key}: [\"{all}\"]` for all"),
-            );
+            self.note(place, format!("`{key}` is missing"), format!("name some, or use the pattern `{all}` for all"));
         }
         self.texts(place, &rule[key])
     }

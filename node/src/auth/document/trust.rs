@@ -284,11 +284,11 @@ impl Reader {
             self.note(
                 place,
                 format!("`signedby` needs 1 to {SIGNERS_MAX} names of `keys`"),
-                "write `signedby: [release]`",
+                "list the keys that may sign, like `release`",
             );
         }
         if has("signedby") && read.exempt.is_empty() {
-            let fix = "name the account that signs, like `exempt: [robot:ci]`";
+            let fix = "add the account that signs to `exempt`, like `robot:ci`";
             self.note(place, "nobody could sign an image, because cosign must read it first", fix);
         }
         read

@@ -127,7 +127,7 @@ pub(crate) fn policy_file(policy: wire::Policy) -> String {
 /// What retention would remove in the state `after` an apply, and the number that confirms it.
 pub(crate) fn forecast(after: &View, teams_may_remove_more: bool) -> Result<Option<Removals>, metadata::Error> {
     let policy = after.policy()?.unwrap_or_default();
-    let (removals, _) = retention::Rules::new(policy.clone(), after.mono()?).plan(after)?;
+    let removals = retention::Rules::new(policy.clone(), after.mono()?).plan(after)?.removals;
     if !teams_may_remove_more {
         return Ok(removals.map(|removals| weigh(removals, &policy)));
     }

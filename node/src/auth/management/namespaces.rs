@@ -14,7 +14,7 @@ use crate::{
         rules::{ANYONE, Rules},
         suspension,
     },
-    retention,
+    retention::{self, forecast::Forecast},
     warning::Warning,
 };
 use flotilla_base::config::whole_yaml;
@@ -68,6 +68,7 @@ impl AccessManagement<'_> {
         let assigned = stored.assignment.clone().unwrap_or_default().owners;
         settings.owners.extend(self.access.policy().rules().owners(name, &assigned).all);
         settings.exists = Some(is_in_use(&view, name)?);
+        settings.renamed_to = view.renamed_namespace(name)?;
         settings.suspension = suspension::explain(&view, name)?;
         let managed = view.managed_settings()?;
         settings.managed_in = managed.namespaces.iter().any(|managed| managed == name).then_some(managed.source);
@@ -234,9 +235,7 @@ pub(super) fn is_in_use(view: &View, name: &str) -> Result<bool, metadata::Error
 }
 
 pub(super) fn required_policy(view: &View) -> Result<wire::Policy, Error> {
-    view.policy()?.ok_or_else(|| {
-        Error::Refused(Refused::Conflict("a namespace needs a policy: see flotillactl policy apply".to_owned()))
-    })
+    Ok(view.policy()?.ok_or(Obstacle::NamespaceNeedsPolicy)?)
 }
 
 /// False before the first document of a namespace, and after its deletion.
@@ -343,7 +342,8 @@ fn forecast(
     plan: &mut DocumentPlan,
 ) -> Result<(), metadata::Error> {
     let record = wire::Namespace { applied_mono: view.mono()?, ..Default::default() };
-    let (removals, warnings) = retention::Latest::default().of(view)?.with(name, record, next.clone()).plan(view)?;
+    let Forecast { removals, caused, warnings } =
+        retention::Latest::default().of(view)?.with(name, record, next.clone()).plan(view)?;
     plan.removals = removals.map(|removals| {
         let mut removals = weigh(
             removals,
@@ -353,6 +353,7 @@ fn forecast(
         removals.needs_number = removals.number.is_some();
         removals
     });
+    plan.caused_removals = caused;
     plan.warnings.extend(warnings);
     plan.warnings.extend(about_patterns(view, next, &format!("{name}/"))?);
     Ok(())

@@ -10,7 +10,7 @@ use super::{
     short_name, stamp, unknown,
 };
 use crate::auth::{
-    Access,
+    Access, Obstacle,
     records::{Error, Stored, hash},
 };
 use bytes::Bytes;
@@ -156,6 +156,9 @@ impl Robots {
         let before = &seen.0[&name];
         let mono = view.mono()?;
         drop(view);
+        if let Some(seen) = &asked.replaces {
+            ensure_same_permissions(&name, seen, &before.allow)?;
+        }
 
         let stored = self.records.stored();
         let rules = if let Stored::Policy(policy) = &stored { Some(policy.rules()) } else { None };
@@ -250,10 +253,7 @@ impl Robots {
     fn choose_life(&self, wanted: Option<&str>, usual: u64) -> Result<u64, Error> {
         let life = wanted.map_or(Ok(usual), life_ms)?;
         match self.life_limit_ms().filter(|limit| life == 0 || life > *limit) {
-            Some(limit) if wanted.is_some() => Err(Error::Refused(Refused::Denied(format!(
-                "the policy limits the life of a secret to {}",
-                duration(limit)
-            )))),
+            Some(limit) if wanted.is_some() => Err(Obstacle::SecretLifeTooLong { limit: duration(limit) }.into()),
             limit => Ok(limit.unwrap_or(life)),
         }
     }
@@ -356,6 +356,17 @@ pub(super) fn add_secret(record: &mut wire::Robot, receiver: wire::Receiver, clu
     secret
 }
 
+/// Fails with the difference if a robot no longer has the permissions that its editor has `seen`.
+fn ensure_same_permissions(name: &str, seen: &[String], present: &[String]) -> Result<(), Error> {
+    let added = present.iter().filter(|entry| !seen.contains(entry)).map(|entry| format!("added `{entry}`"));
+    let removed = seen.iter().filter(|entry| !present.contains(entry)).map(|entry| format!("removed `{entry}`"));
+    let changes: Vec<String> = added.chain(removed).collect();
+    if !changes.is_empty() {
+        refuse!(Outdated, "someone else has changed the robot {name} in the meantime: they {}", changes.join(", "));
+    }
+    Ok(())
+}
+
 /// The full name and the team of a new robot.
 fn place(manager: &Manager, name: &str, allowed: &[Allowed]) -> Result<(String, Option<wire::Team>), Error> {
     let Some(user) = &manager.user else {
@@ -397,11 +408,7 @@ pub(super) fn ensure_room(view: &View, name: &str) -> Result<(), Error> {
 /// 0 for `never`.
 pub(super) fn life_ms(text: &str) -> Result<u64, Error> {
     let life = time::span(text).filter(|ms| (1..=LIFE_MS_MAX).contains(ms)).or((text == "never").then_some(0));
-    life.ok_or_else(|| {
-        Error::Refused(Refused::Invalid(
-            "the life must be a time like 12h or 90d, at most 3650d, or `never`".to_owned(),
-        ))
-    })
+    Ok(life.ok_or(Obstacle::InvalidSecretLife)?)
 }
 
 fn secret_id(record: &wire::Robot) -> String {

@@ -85,6 +85,7 @@ impl Page<'_> {
             Err(_) if self.is_admin() => Vec::new(),
             history => history?,
         };
+        draft.managed_in = self.ask(GetPolicy {}).await.ok().and_then(|present| present.managed_in);
         self.show_section(Section::Policy, error, move |page| page.policy(&draft, &history)).await
     }
 

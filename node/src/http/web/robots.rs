@@ -21,10 +21,15 @@ use crate::{
         query::Query,
         route::is_read,
     },
-    ui::{Frame, robots, sentences},
+    ui::{
+        Frame,
+        robots::{self, PermissionsForm, RobotForm},
+        sentences,
+    },
 };
-use flotilla_proto::admin::access::{
-    CheckPatterns, CreateRobot, Credentials, DeleteRobot, EditRobot, ListExpiringRobots, ListRobots, RotateRobot,
+use flotilla_proto::admin::{
+    Refused,
+    access::{CheckPatterns, CreateRobot, Credentials, DeleteRobot, ListExpiringRobots, ListRobots, RotateRobot},
 };
 use http::{Response, StatusCode};
 use serde_json::json;
@@ -72,9 +77,13 @@ impl Call<'_> {
         let is_admin = self.http_server.access().policy().role(caller) == Role::Admin;
         let (all, manager) = self.manager(caller)?;
         let field = |name: &str| Some(form?.get(name)?.trim().to_owned()).filter(|text| !text.is_empty());
-        let (name, life) = (field("name").unwrap_or_default(), field("life"));
-        let allow = form.map(allowed_by_form).unwrap_or_default();
-        let typed = CreateRobot { name: name.clone(), allow, life: life.clone() };
+        let name = field("name").unwrap_or_default();
+        let typed = match form {
+            Some(form) if action == RobotAction::All => {
+                RobotForm::read(|name| field(name).unwrap_or_default(), form.all("right").collect())
+            }
+            _ => RobotForm::default(),
+        };
         // A short name could mean the robot of any team, once the operator's robot with that name is gone.
         if is_admin && form.is_some() && action != RobotAction::All && all.full_name(&manager, &name).await? != name {
             return Err(Error::Parameter(GONE));
@@ -82,11 +91,13 @@ impl Call<'_> {
         let mut failure = None;
         let change = match action {
             _ if form.is_none() => None,
-            RobotAction::All if field("right").is_none() && field("repositories").is_some() => {
-                failure = Some(Failure::of(&Error::Parameter("select at least one permission")));
-                None
-            }
-            RobotAction::All => Some(RobotChange::Create(typed.clone())),
+            RobotAction::All => match typed.request() {
+                Ok(request) => Some(RobotChange::Create(request)),
+                Err(mistake) => {
+                    failure = Some(Failure::of(&Refused::Invalid(mistake).into()));
+                    None
+                }
+            },
             RobotAction::Delete if field("sure").is_none() => {
                 return Ok(html(StatusCode::OK, robots::deletion(frame, &name)));
             }
@@ -99,14 +110,17 @@ impl Call<'_> {
                 return Ok(html(StatusCode::OK, robots::rotation(frame, &robot)));
             }
             RobotAction::Rotate => {
-                let request = RotateRobot { name, overlap: field("overlap"), life, replaces: field("replaces") };
+                let request =
+                    RotateRobot { name, overlap: field("overlap"), life: field("life"), replaces: field("replaces") };
                 Some(RobotChange::Rotate(request))
             }
         };
         if let Some(change) = change {
+            let new_entries =
+                if let RobotChange::Create(request) = &change { request.allow.clone() } else { Vec::new() };
             match self.change_robot(caller, change, AUTH).await {
                 Ok(Some(given)) => {
-                    let warnings = self.check_patterns(caller, &typed.allow).await;
+                    let warnings = self.check_patterns(caller, &new_entries).await;
                     return Ok(html(StatusCode::OK, robots::secret(frame, &given, &warnings)));
                 }
                 Ok(None) => return Ok(see_other(&frame.path(robots::PATH))),
@@ -114,7 +128,6 @@ impl Call<'_> {
                 Err(error) => failure = Some(Failure::of(&error)),
             }
         }
-        let typed = if action == RobotAction::All { typed } else { CreateRobot::default() };
         let message = failure.as_ref().map(|failure| failure.message.as_str());
         let list = self.manage_robots(caller, ListRobots {}, AUTH).await?;
         let expiring = self.manage_robots(caller, ListExpiringRobots::default(), AUTH).await?;
@@ -183,6 +196,7 @@ impl Call<'_> {
         let role = if acts_as_admin { Role::Admin } else { Role::User };
         self.web.admin.call_from_route(User { role, ..user }, invocation).await.map_err(|error| match error {
             admin::Error::Forbidden(_) => Error::NoManager,
+            error if auth == AUTH => http_error(error, sentences::obstacle),
             error => http_error(error, Obstacle::to_string),
         })
     }
@@ -195,37 +209,30 @@ impl Page<'_> {
     }
 
     pub(super) async fn edit_robot(&self) -> Result<Response<Body>, Error> {
-        let mut request = EditRobot { name: self.field("name"), ..Default::default() };
-
+        let mut form = PermissionsForm::read(|field| self.field(field));
         if !self.is_post {
-            let listed =
-                self.ask(ListRobots {}).await?.robots.into_iter().find(|robot| robot.full_name() == request.name);
-            let robot = listed.ok_or(Error::Parameter(GONE))?;
-            return self.show(None, move |frame, _| robots::edit_form(frame, &request.name, &robot.allow, None)).await;
+            form.rebase(self.permissions_of(&form.name).await?);
+            return self.show(None, move |frame, _| form.page(frame, None)).await;
         }
 
-        request.allow = self.field("allow").replace(", ", ",").split_whitespace().map(str::to_owned).collect();
+        let request = form.request();
         if let Err(error) = self.ask(request.clone()).await {
-            return self
-                .show(Some(error), move |frame, failure| {
-                    robots::edit_form(frame, &request.name, &request.allow, failure)
-                })
-                .await;
+            // This refusal names the difference, so the user may now overwrite it.
+            if matches!(error, Error::Operation(Refused::Outdated(_))) {
+                form.rebase(self.permissions_of(&form.name).await?);
+            }
+            return self.show(Some(error), move |frame, failure| form.page(frame, failure)).await;
         }
+
         let warnings = self.call.check_patterns(self.caller, &request.allow).await;
         if warnings.is_empty() {
-            return Ok(self.go_to(robots::PATH));
+            return Ok(self.go_to(&form.list_path()));
         }
         self.show(None, move |frame, _| robots::edited(frame, &request.name, &warnings)).await
     }
-}
 
-/// The list of a new robot, from the ticked rights.
-fn allowed_by_form(form: Query<'_>) -> Vec<String> {
-    let entries = |field: &str, rights: &str| -> Vec<String> {
-        let patterns = form.get(field).unwrap_or_default().replace(',', " ");
-        patterns.split_whitespace().map(|pattern| format!("{pattern}:{rights}")).collect()
-    };
-    let ticked = form.all("right").collect::<Vec<_>>().join(",");
-    [entries("repositories", &ticked), entries("pulls", "pull")].concat()
+    async fn permissions_of(&self, full_name: &str) -> Result<Vec<String>, Error> {
+        let listed = self.ask(ListRobots {}).await?.robots.into_iter().find(|robot| robot.full_name() == full_name);
+        Ok(listed.ok_or(Error::Parameter(GONE))?.allow)
+    }
 }

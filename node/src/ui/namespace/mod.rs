@@ -4,15 +4,19 @@
 mod form;
 mod presets;
 mod records;
+mod rename_form;
 mod sections;
 pub(crate) mod table;
+pub(super) mod tag_list;
 mod webhook_form;
 
 pub(crate) use form::{Form, preview};
+pub(crate) use rename_form::RenameForm;
 pub(crate) use webhook_form::WebhookForm;
 
 use super::{
     Frame,
+    admin::Section,
     frame::{alert, quota_warning, tab},
     words::{ago, quota_size, usage_size},
 };
@@ -63,6 +67,30 @@ impl Tab {
     }
 }
 
+/// In the forms of a namespace, a name or pattern without a slash is relative to it.
+pub(super) fn full_pattern(namespace: &str, typed: &str) -> String {
+    if typed.contains('/') { typed.to_owned() } else { format!("{namespace}/{typed}") }
+}
+
+/// The page of a name that is not in use. `may_create` is true for an admin.
+pub(crate) fn missing(frame: &Frame, settings: &Settings, may_create: bool) -> Markup {
+    let name = &settings.namespace;
+    let content = html! {
+        div.card.question {
+            h1 { "No such namespace" }
+            p { "No namespace is named " b { (name) } ": it has no repositories, settings, robot accounts or webhooks." }
+            @if let Some(new) = &settings.renamed_to { p { "It was renamed to " a href=(frame.path(&Tab::Members.path(new))) { (new) } "." } }
+            div.buttons {
+                a.btn href=(frame.path(PATH)) { "All namespaces" }
+                @if may_create && settings.renamed_to.is_none() {
+                    a.btn.main href={ (frame.query(PATH, &[("namespace", name)])) "#create" } { "Create " (name) }
+                }
+            }
+        }
+    };
+    frame.page("No such namespace", &content)
+}
+
 /// What a tab shows beside the document.
 pub(crate) enum Content {
     Nothing,
@@ -84,6 +112,7 @@ pub(crate) struct Page<'a> {
     pub(crate) form: &'a Form,
     /// False for a reader who can change nothing.
     pub(crate) edits: bool,
+    pub(crate) is_admin: bool,
 }
 
 impl Page<'_> {
@@ -106,7 +135,7 @@ impl Page<'_> {
             }
             nav.tabs aria-label="Settings" { @for (one, _, text) in TABS { (tab(text, &frame.path(&one.path(name)), one == self.tab)) } }
             (alert(frame, failure))
-            @if let Some(suspension) = &settings.suspension { p.note.warn { (suspension) } }
+            @if let Some(suspension) = &settings.suspension { p.note.warn { (super::sentences::message(frame, suspension)) } }
             (managed_notice(settings.managed_in.as_deref()))
             (quota_warning(settings.used, settings.quota))
             @if has_forms && settings.text.lines().any(|line| line.trim_start().starts_with('#') || line.contains(" # ")) {
@@ -123,7 +152,7 @@ impl Page<'_> {
                     Content::Members(members) => (self.members(members)),
                     Content::Activity(filter, activity) => (self.activity(filter, activity)),
                 }
-                @if self.tab == Tab::Members && self.edits { (self.contact_form()) }
+                @if self.tab == Tab::Members && self.edits { (self.contact_form()) (self.administration()) }
             }
         };
         frame.page(&title, &content)
@@ -145,6 +174,23 @@ impl Page<'_> {
                         small { "Shown in error messages and in the web UI to everyone with pull access." }
                     }
                     div.buttons { button.btn { "Update contact" } }
+                }
+            }
+        }
+    }
+
+    /// Points to the changes that only admins can make.
+    fn administration(&self) -> Markup {
+        let name = &self.settings.namespace;
+        html! {
+            section.card {
+                h2 { "Name, owners and quota" }
+                div.text {
+                    p { "Only an admin can rename, transfer or delete this namespace, or change its quota." }
+                    @if self.is_admin { div.buttons {
+                        a.btn href=(self.frame.path(&RenameForm::path(name))) { "Rename" }
+                        a.btn href=(self.frame.query(&Section::Ownership.path(), &[("namespace", name)])) { "Manage" }
+                    } }
                 }
             }
         }

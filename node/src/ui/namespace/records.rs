@@ -4,14 +4,16 @@ use super::{Page, WebhookForm};
 use crate::{
     auth::{document::Item, plan::Change},
     ui::{
-        confirmation, robots, sentences,
+        confirmation,
+        robots::{self, RobotForm},
+        sentences,
         words::{ago, count, sentence, until},
     },
 };
 use flotilla_client::text::visible;
 use flotilla_proto::{
     admin::{
-        access::{CreateRobot, Robot},
+        access::Robot,
         accounts::{AccessEntry, AccessList},
         namespaces::{Activity, EVENTS, GetActivity, HarborFormat, Webhook},
         retention::{DeletedRepository, Retention},
@@ -25,15 +27,14 @@ const MEMBERS_MAX: usize = 500;
 
 impl Page<'_> {
     pub(super) fn robots(&self, all: &[Robot]) -> Markup {
-        let pattern = format!("{}/**", self.settings.namespace);
-        let typed = CreateRobot { allow: vec![format!("{pattern}:pull,push")], ..CreateRobot::default() };
+        let namespace = self.settings.namespace.as_str();
         html! {
             div.two[self.frame.manages] {
                 ul.card.plain {
-                    @for robot in all { (robots::row(self.frame, robot)) }
+                    @for robot in all { (robots::row(self.frame, robot, Some(namespace))) }
                     @if all.is_empty() { li { "This namespace has no robot accounts yet." } }
                 }
-                @if self.frame.manages { (robots::creation(self.frame, &[pattern], &typed)) }
+                @if self.frame.manages { (RobotForm::within(namespace).write(self.frame, &[format!("{namespace}/**")])) }
             }
         }
     }
@@ -71,9 +72,9 @@ impl Page<'_> {
                     @if all.is_empty() { p.card.text { "This namespace has no webhooks yet." } }
                 }
                 @if hosts.is_empty() {
-                    p.card.text { "The registry policy does not allow any webhook hosts. Ask an operator to add hosts to owners.webhooks." }
+                    p.card.text { "The registry policy does not allow any webhook hosts. Ask an operator to add hosts to " code { "owners.webhooks" } "." }
                 } @else if self.edits {
-                    (form.write(&self.path(), hosts))
+                    (form.write(&self.path(), hosts, all))
                 }
             }
         }
@@ -96,6 +97,9 @@ impl Page<'_> {
                             @if webhook.events.is_empty() { "all" } @else { (webhook.events.join(", ")) }
                         }
                     }
+                    @if self.edits && !self.settings.limits.webhooks.is_empty() {
+                        a.btn href={ (self.path()) "?edit=" (name) "#webhook" } aria-label={ "Edit: " (name) } { "Edit" }
+                    }
                     @if webhook.paused { (self.button("Confirm", name, &[("action", "confirm-webhook"), ("name", name)])) }
                     (self.button("Test", name, &[("action", "test-webhook"), ("name", name)]))
                     (self.form_with(
@@ -103,7 +107,7 @@ impl Page<'_> {
                         &confirmation::button("Delete", &format!("Delete the webhook {name}?"), "Its URL cannot be recovered."),
                     ))
                 }
-                @if let Some(problem) = &webhook.problem { li.bad { "This webhook is inactive because " (problem) "." } }
+                @if let Some(problem) = &webhook.problem { li.bad { span { "This webhook is inactive because " (sentences::message(self.frame, problem)) "." } } }
                 @for delivery in &webhook.deliveries { li {
                     div { (visible(&delivery.event)) small { (ago(delivery.at)) ": " (delivery.result) } }
                     @if delivery.accepted { span.tag.good { "delivered" } } @else { span.tag.bad { "failed" } }

@@ -1,6 +1,6 @@
 //! The lists of a document, each with the form that adds to it. The names of the fields are the keys of the document.
 
-use super::{Page, Tab, presets};
+use super::{Page, Tab, presets, tag_list};
 use crate::ui::form_id;
 use crate::{
     auth::document::Item,
@@ -23,7 +23,7 @@ pub(super) struct Section {
     pub(super) id: &'static str,
     /// Key in the document.
     pub(super) key: &'static str,
-    title: &'static str,
+    pub(super) title: &'static str,
     /// The sentence below the list.
     note: &'static str,
     form_title: &'static str,
@@ -34,6 +34,7 @@ pub(super) struct Field {
     pub(super) name: &'static str,
     pub(super) label: &'static str,
     pub(super) kind: Kind,
+    pub(super) is_required: bool,
     hint: &'static str,
 }
 
@@ -41,12 +42,12 @@ pub(super) struct Field {
 pub(super) enum Kind {
     /// Patterns within the namespace.
     Repositories,
-    /// The same, but the field is optional.
+    /// The same, but without a default.
     ExcludedRepositories,
+    /// Tag patterns and version ranges.
+    Tags,
     /// Words, with spaces or commas between them.
     List,
-    /// One name, which may have spaces.
-    Name,
     Text,
     Lines,
     Number,
@@ -56,14 +57,23 @@ pub(super) enum Kind {
 }
 
 const fn field(name: &'static str, label: &'static str, kind: Kind, hint: &'static str) -> Field {
-    Field { name, label, kind, hint }
+    Field { name, label, kind, is_required: false, hint }
+}
+
+const fn required(name: &'static str, label: &'static str, kind: Kind, hint: &'static str) -> Field {
+    Field { name, label, kind, is_required: true, hint }
 }
 
 const REPOSITORIES: Field =
-    field("repositories", "Repositories", Kind::Repositories, "Names or patterns. Use ** to match all.");
+    required("repositories", "Repositories", Kind::Repositories, "Names or patterns. Use ** to match all.");
 const EXCEPT_REPOSITORIES: Field = field("exceptrepositories", "Exclude repositories", Kind::ExcludedRepositories, "");
-const TAGS: Field = field("tags", "Tags", Kind::List, "For example, pr-* or v[0-9]*. Use * to match all.");
-const EXCEPT: Field = field("except", "Exclude tags", Kind::List, "");
+const TAGS: Field = field(
+    "tags",
+    "Tags",
+    Kind::Tags,
+    "Patterns such as pr-* or v[0-9]*, or version ranges such as ^1 or >=1.2, <2. Put ; between ranges. Use * to match all.",
+);
+const EXCEPT: Field = field("except", "Exclude tags", Kind::Tags, "Patterns or version ranges.");
 
 pub(super) const ALL: &[Section] = &[
     Section {
@@ -74,8 +84,8 @@ pub(super) const ALL: &[Section] = &[
         note: "Roles cannot revoke permissions granted by the registry policy. The list below includes both.",
         form_title: "Add member or change role",
         fields: &[
-            field("users", "User or group", Kind::Name, "For example, bob, ldap:bob or @ldap:team."),
-            field(
+            required("users", "User or group", Kind::Text, "For example, bob, ldap:bob or @ldap:team."),
+            required(
                 "rights",
                 "Role",
                 Kind::Choice(&[
@@ -98,7 +108,7 @@ pub(super) const ALL: &[Section] = &[
         form_title: "Grant pull access",
         fields: &[
             REPOSITORIES,
-            field(
+            required(
                 "users",
                 "Who can pull",
                 Kind::Choice(&[
@@ -180,9 +190,9 @@ pub(super) const ALL: &[Section] = &[
         form_title: "New exception",
         fields: &[
             REPOSITORIES,
-            field("finding", "Vulnerability ID", Kind::Text, "For example, CVE-2024-3094."),
-            field("until", "Expires on", Kind::Date, ""),
-            field("reason", "Reason", Kind::Text, ""),
+            required("finding", "Vulnerability ID", Kind::Text, "For example, CVE-2024-3094."),
+            required("until", "Expires on", Kind::Date, ""),
+            required("reason", "Reason", Kind::Text, ""),
         ],
     },
     Section {
@@ -193,8 +203,8 @@ pub(super) const ALL: &[Section] = &[
         note: "Trust rules in this namespace can require signatures from these keys.",
         form_title: "New key",
         fields: &[
-            field("name", "Name", Kind::Text, ""),
-            field("pem", "Public key", Kind::Lines, "Paste the contents of cosign.pub."),
+            required("name", "Name", Kind::Text, ""),
+            required("pem", "Public key", Kind::Lines, "Paste the contents of cosign.pub."),
         ],
     },
 ];
@@ -202,11 +212,18 @@ pub(super) const ALL: &[Section] = &[
 impl Field {
     /// Its value in an item of a document, as the form shows it.
     pub(super) fn text_in(&self, item: &Value) -> String {
-        let text = item.get(self.name).map(words).unwrap_or_default();
+        let text = item.get(self.name).map(|value| self.words(value)).unwrap_or_default();
         match self.kind {
             Kind::Date => text.split('T').next().unwrap_or_default().to_owned(),
             _ if self.name == "rights" => role_with(&text).map_or(text, str::to_owned),
             _ => text,
+        }
+    }
+
+    fn words(&self, value: &Value) -> String {
+        match (self.kind, value) {
+            (Kind::Tags, Value::Array(patterns)) => tag_list::write(&patterns.iter().map(words).collect::<Vec<_>>()),
+            _ => words(value),
         }
     }
 }
@@ -249,8 +266,10 @@ impl Section {
         fields.retain(|(name, value)| self.tab != Tab::Visibility || *name != "rights" || words(value) != "pull");
         fields.sort_by_key(|(name, _)| self.fields.iter().position(|field| field.name == *name).unwrap_or(usize::MAX));
         let fact = |(name, value): (&'a String, &Value)| {
-            let text = words(value);
-            let Some(field) = self.fields.iter().find(|field| field.name == name) else { return (name.as_str(), text) };
+            let Some(field) = self.fields.iter().find(|field| field.name == name) else {
+                return (name.as_str(), words(value));
+            };
+            let text = field.words(value);
             let known = match field.kind {
                 _ if name == "rights" => role_with(&text),
                 Kind::Choice(choices) => choices.iter().find(|(value, _)| *value == text).map(|(_, label)| *label),
@@ -305,7 +324,10 @@ impl Page<'_> {
                         div.text.columns[is_retention] {
                             input type="hidden" name="action" value=(section.id);
                             input type="hidden" name="version" value=(version);
-                            @if let Some(position) = edited { input type="hidden" name="replace" value=(position); }
+                            @if let Some(position) = edited {
+                                input type="hidden" name="replace" value=(position);
+                                input type="hidden" name="original" value=(self.form.get("original"));
+                            }
                             @for field in section.fields { (self.field(section, field)) }
                             div.buttons {
                                 @if edited.is_some() { a.btn href=(self.path()) { "Cancel" } }
@@ -318,11 +340,13 @@ impl Page<'_> {
         }
     }
 
-    fn field(&self, section: &Section, Field { name, label, kind, hint }: &Field) -> Markup {
+    fn field(&self, section: &Section, Field { name, label, kind, is_required, hint }: &Field) -> Markup {
         let typed = if self.form.get("action") == section.id { self.form.get(name) } else { "" };
         // Nobody should open all repositories by accident.
         let has_default = *kind == Kind::Repositories && typed.is_empty() && section.tab != Tab::Visibility;
         let value = if has_default { format!("{}/**", self.settings.namespace) } else { typed.to_owned() };
+        // An item from a file may do without a field, as the exception for a digest does.
+        let is_required = *is_required && !(self.form.is_edit() && value.is_empty());
         html! {
             label {
                 (label)
@@ -336,11 +360,11 @@ impl Page<'_> {
                             option value=(choice) selected[is_selected] disabled[*choice == "$all" && !self.settings.limits.public] { (text) }
                         }
                     },
-                    Kind::Lines => textarea name=(name) rows="4" spellcheck="false" required { (value) },
-                    Kind::Date => { input type="date" name=(name) value=(value) required; }
+                    Kind::Lines => textarea name=(name) rows="4" spellcheck="false" required[is_required] { (value) },
+                    Kind::Date => { input type="date" name=(name) value=(value) required[is_required]; }
                     _ => {
                         input type="text" name=(name) value=(value) autocapitalize="none" spellcheck="false"
-                            required[matches!(kind, Kind::Repositories | Kind::Name)];
+                            required[is_required];
                     }
                 }
                 @if !hint.is_empty() { small { (hint) } }

@@ -91,7 +91,8 @@ impl Stage {
     }
 
     async fn edit(&self, manager: &Manager, name: &str, allow: &[&str]) -> Result<(), auth::Error> {
-        let request = EditRobot { name: name.to_owned(), allow: allow.iter().map(ToString::to_string).collect() };
+        let request =
+            EditRobot { name: name.to_owned(), allow: allow.iter().map(ToString::to_string).collect(), replaces: None };
         self.cluster.access.robots().unwrap().edit(manager, request).await.map(drop)
     }
 

@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126, 127, 128, 129, 130, 131, 132, 133, 134, 135, 136, 137, 138"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126, 127, 128, 129, 130, 131, 132, 133, 134, 135, 136, 137, 138, 139, 140"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -250,6 +250,10 @@ pub mod command {
         ScheduleSecondStorePurge(super::ScheduleSecondStorePurge),
         #[prost(message, tag = "138")]
         ChangeTogether(super::ChangeTogether),
+        #[prost(message, tag = "139")]
+        DeleteImage(super::DeleteImage),
+        #[prost(message, tag = "140")]
+        SpendForm(super::SpendForm),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -581,6 +585,19 @@ pub struct DeleteManifest {
     #[prost(message, optional, tag = "4")]
     pub guard: ::core::option::Option<Guard>,
 }
+/// Like `DeleteManifest`, but the platforms and attachments that nothing else needs go to the trash, too. With `tags_version`, the
+/// outcome is `PreconditionFailed` if the manifest has gained or lost a tag since that value was read. Needs feature level 8.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeleteImage {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "3")]
+    pub guard: ::core::option::Option<Guard>,
+    #[prost(string, optional, tag = "4")]
+    pub tags_version: ::core::option::Option<::prost::alloc::string::String>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteTag {
     #[prost(string, tag = "1")]
@@ -715,6 +732,15 @@ pub struct EndLogin {
     pub login_id: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "2")]
     pub until_mono: u64,
+}
+/// Records that a form of the web UI was submitted. `Done` contains 1, or 0 if it was recorded already. With `refund`, deletes the
+/// record instead, because the change of the form was rejected. Needs feature level 8.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpendForm {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub form_id: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub refund: bool,
 }
 /// Replaces the record `Acme` by one whose `version` is higher by one. Otherwise nothing changes, and the count is 0. Needs feature
 /// level 4.
@@ -1853,6 +1879,9 @@ pub struct Cluster {
     /// number of changes of `Remote` records
     #[prost(uint64, tag = "33")]
     pub remotes_revision: u64,
+    /// number of `SpentForm` records
+    #[prost(uint64, tag = "34")]
+    pub spent_forms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Adoption {
@@ -2745,6 +2774,9 @@ pub struct Trashed {
     /// of retention, if that removed it as an untagged image; otherwise 0
     #[prost(uint64, tag = "6")]
     pub run: u64,
+    /// it went with its index or its subject in a `DeleteImage`
+    #[prost(bool, tag = "7")]
+    pub is_part: bool,
 }
 /// A deleted tag, key (repository, tag).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3133,6 +3165,11 @@ pub struct Remembered {
     #[prost(message, optional, tag = "1")]
     pub outcome: ::core::option::Option<Outcome>,
     #[prost(uint64, tag = "2")]
+    pub at_mono: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpentForm {
+    #[prost(uint64, tag = "1")]
     pub at_mono: u64,
 }
 /// The newest key signs tokens; it is the only one without `replaced_mono`. All keys verify tokens.

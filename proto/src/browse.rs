@@ -234,6 +234,9 @@ pub struct Trashed {
     pub digest: String,
     pub deleted: Stamp,
     pub until: Time,
+    /// The first of the tags that were deleted with an image. Only the page shows them.
+    #[serde(skip)]
+    pub image_tags: Vec<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -413,6 +416,8 @@ pub struct Doomed {
     pub selected_tags: Vec<String>,
     pub other_tags: Vec<String>,
     pub other_tag_count: u64,
+    #[serde(default)]
+    pub tags_version: String,
     #[serde(default)]
     pub immutable_tags: Vec<String>,
     #[serde(default)]

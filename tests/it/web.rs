@@ -4,6 +4,7 @@ mod api;
 mod browser;
 mod daily;
 mod demo;
+mod every_form;
 mod foreign;
 mod forms;
 mod guidance;
@@ -13,9 +14,12 @@ mod manual;
 mod models;
 mod namespaces;
 mod neighbours;
+mod operators;
+mod resubmits;
 mod search;
 mod signatures;
 mod users;
+mod whole_images;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_tests::{

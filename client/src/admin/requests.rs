@@ -25,7 +25,7 @@ pub async fn collection(node: &Node) -> Result<Collection, Error> {
 
 /// Sets garbage collection to `on`, `paused` or `verify`.
 pub async fn set_mode(node: &Node, mode: &str, reason: &str) -> Result<Collection, Error> {
-    node.ask(SetCollection { mode: mode.to_owned(), reason: reason.to_owned() }).await
+    node.ask(SetCollection { mode: mode.to_owned(), reason: reason.to_owned(), expected_since_wall: None }).await
 }
 
 /// Everything that holds a digest or an object of the store.
@@ -50,7 +50,7 @@ pub async fn undelete_manifest(node: &Node, repository: &str, digest: &str) -> R
 
 /// Deletes a repository with all its content.
 pub async fn delete_repository(node: &Node, name: &str) -> Result<(), Error> {
-    node.ask(DeleteRepository { name: name.to_owned() }).await.map(drop)
+    node.ask(DeleteRepository { name: name.to_owned(), expected: None }).await.map(drop)
 }
 
 /// Progress of the current verification, or result of the last one.

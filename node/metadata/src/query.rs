@@ -22,8 +22,11 @@ mod scans;
 mod space;
 mod storage;
 mod trash;
+mod trash_rows;
 mod undo;
 mod untagged;
+
+pub use trash_rows::TrashRows;
 
 use super::Error;
 use super::state::foreign_layers::is_foreign_layer;
@@ -352,50 +355,6 @@ impl View {
     }
 
     // ------------------------------------------------------------ trash
-
-    /// At most `limit` deleted manifests after `after`, in digest order.
-    pub fn deleted_manifests(
-        &self,
-        repository: RepositoryId,
-        after: Option<&Digest>,
-        limit: usize,
-    ) -> Result<Vec<Deleted<Digest>>, Error> {
-        let after = after.map(Digest::to_bytes);
-        let digests = self.page(Table::Trash, &[&repository.0], after.as_deref(), limit, Digest::from_bytes)?;
-        let mut deleted = Vec::new();
-        for digest in digests {
-            let record = key(Table::Trash, &[&repository.0, &digest.to_bytes()]);
-            let wire::Trashed { until_mono, at_wall, by, .. } = get(self.tables(), &record)?.unwrap_or_default();
-            deleted.push(Deleted { item: digest, digest, until: until_mono, at_wall, by });
-        }
-        Ok(deleted)
-    }
-
-    /// At most `limit` deleted tags after `after`, in byte order.
-    /// Signatures that went with their image are left out.
-    pub fn deleted_tags(
-        &self,
-        repository: RepositoryId,
-        after: Option<&str>,
-        limit: usize,
-    ) -> Result<Vec<Deleted<Tag>>, Error> {
-        let parse = |tag: &[u8]| text(tag)?.parse::<Tag>().ok();
-        let (mut deleted, mut after) = (Vec::new(), after.map(str::to_owned));
-        while deleted.len() < limit {
-            let (last, wanted) = (after.as_deref().map(str::as_bytes), limit - deleted.len());
-            let tags = self.page(Table::TrashTag, &[&repository.0], last, wanted, parse)?;
-            let Some(last) = tags.last() else { break };
-            after = Some(last.to_string());
-            for item in tags {
-                let record = key(Table::TrashTag, &[&repository.0, item.as_str().as_bytes()]);
-                let trashed: wire::TrashedTag = get(self.tables(), &record)?.unwrap_or_default();
-                let digest = Digest::from_bytes(&trashed.digest).ok_or_else(|| damaged("deleted tag", &record))?;
-                let wire::TrashedTag { until_mono: until, at_wall, by, with_subject, .. } = trashed;
-                deleted.extend((!with_subject).then_some(Deleted { item, digest, until, at_wall, by }));
-            }
-        }
-        Ok(deleted)
-    }
 
     // ------------------------------------------------------------ repositories
 

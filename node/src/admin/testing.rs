@@ -41,7 +41,8 @@ impl TestOperator {
     }
 
     pub(crate) async fn delete(&self, repository: &str, reference: &str) -> Result<(), Error> {
-        self.run(DeleteImage { repository: repository.to_owned(), reference: reference.to_owned() }).await
+        self.run(DeleteImage { repository: repository.to_owned(), reference: reference.to_owned(), tags_version: None })
+            .await
     }
 
     pub(crate) async fn undelete(&self, repository: &str, reference: &str) -> Result<Undeleted, Error> {
@@ -57,7 +58,7 @@ impl TestOperator {
     }
 
     pub(crate) async fn delete_repository(&self, name: &str) -> Result<(), Error> {
-        self.run(DeleteRepository { name: name.to_owned() }).await
+        self.run(DeleteRepository { name: name.to_owned(), expected: None }).await
     }
 
     pub(crate) async fn purge_repository(&self, name: &str) -> Result<(), Error> {
@@ -65,7 +66,7 @@ impl TestOperator {
     }
 
     pub(crate) async fn set_mode(&self, mode: &str, reason: &str) -> Result<Collection, Error> {
-        self.run(SetCollection { mode: mode.to_owned(), reason: reason.to_owned() }).await
+        self.run(SetCollection { mode: mode.to_owned(), reason: reason.to_owned(), expected_since_wall: None }).await
     }
 
     pub(crate) async fn retention(&self) -> Result<Retention, Error> {

@@ -57,6 +57,7 @@ impl Browser {
                     digest: digest.to_string(),
                     other_tags: all.filter(|tag| !tags.contains(tag)).take(named).collect(),
                     other_tag_count: manifest.tags.saturating_sub(tags.len() as u64),
+                    tags_version: view.tags_version(id, &digest)?.unwrap_or_default(),
                     selected_tags: tags.into_iter().collect(),
                     indexes,
                     immutable_tags,

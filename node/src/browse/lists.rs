@@ -13,9 +13,10 @@ use super::{
 use crate::auth::{Grant, Listing, Pull};
 use flotilla_metadata::{
     View, clock,
-    query::{Deleted, Listed, Repository, RepositoryId},
+    query::{Deleted, Listed, Repository, RepositoryId, TrashRows},
 };
 use flotilla_proto::{
+    admin::repositories::Description,
     browse::{self, Images, Namespace, Order, Repositories, Stamp, Summary, Time, Totals, Trash, Trashed},
     oci::{Digest, RepositoryName, content::Kind},
 };
@@ -81,6 +82,17 @@ impl Browser {
                 namespace = Some(Namespace { used: usage.bytes.saturating_sub(hidden_bytes), quota });
             }
             Ok(Repositories { totals, namespace, folders, more_folders, repositories, order, next, place })
+        })
+        .await
+    }
+
+    /// A repository and its description.
+    pub(crate) async fn about(&self, grant: &Grant<Pull>) -> Result<(browse::Repository, Description), Error> {
+        let name = grant.repository().clone();
+        self.read(move |view| {
+            let found = repository(view, &name)?;
+            let stored = view.description(found.id)?;
+            Ok((describe(view, &name, found)?, Description { version: stored.version, text: stored.text }))
         })
         .await
     }
@@ -178,14 +190,19 @@ impl Browser {
         let name = grant.repository().clone();
         self.read(move |view| {
             let found = repository(view, &name)?;
+            let rows = if selection.is_page { TrashRows::OnePerRestore } else { TrashRows::All };
             let listed = |item: Trashed| {
                 let name = item.tag.unwrap_or(item.digest);
                 Listed { cursor: name.clone().into(), name }
             };
             let Page { names, next, place } = selection.page(&|_| 0, &|after, limit| {
-                Ok(deleted(view, found.id, after, limit)?.into_iter().map(listed).collect::<Vec<_>>().into())
+                Ok(deleted(view, found.id, rows, after, limit)?.into_iter().map(listed).collect::<Vec<_>>().into())
             })?;
-            let items = deleted(view, found.id, &selection.cursor, names.len())?;
+            let mut items = deleted(view, found.id, rows, &selection.cursor, names.len())?;
+            for image in items.iter_mut().filter(|item| item.tag.is_none()) {
+                let Ok(digest) = image.digest.parse() else { continue };
+                image.image_tags = view.tags_deleted_with(found.id, &digest, NAMED_MAX)?;
+            }
             Ok(Trash { repository: describe(view, &name, found)?, items, next, place })
         })
         .await
@@ -245,15 +262,16 @@ fn untagged(view: &View, id: RepositoryId, after: &[u8], limit: usize) -> Result
 }
 
 /// At most `limit` deleted items after a tag or a digest.
-fn deleted(view: &View, id: RepositoryId, after: &[u8], limit: usize) -> Result<Vec<Trashed>, Error> {
+fn deleted(view: &View, id: RepositoryId, rows: TrashRows, after: &[u8], limit: usize) -> Result<Vec<Trashed>, Error> {
     fn item<T>(view: &View, tag: Option<String>, deleted: Deleted<T>, mono: u64) -> Trashed {
         let until = Time(clock::wall_ms().saturating_add(deleted.until.saturating_sub(mono)));
-        Trashed { tag, digest: deleted.digest.to_string(), deleted: view.stamp(deleted.at_wall, deleted.by), until }
+        let (digest, deleted) = (deleted.digest.to_string(), view.stamp(deleted.at_wall, deleted.by));
+        Trashed { tag, digest, deleted, until, image_tags: Vec::new() }
     }
     let (mono, last) = (view.mono()?, String::from_utf8_lossy(after));
     let digest = last.parse::<Digest>().ok();
-    let tags = view.deleted_tags(id, Some(&last), if digest.is_some() { 0 } else { limit })?;
-    let manifests = view.deleted_manifests(id, digest.as_ref(), limit - tags.len())?;
+    let tags = view.deleted_tags(id, rows, Some(&last), if digest.is_some() { 0 } else { limit })?;
+    let manifests = view.deleted_manifests(id, rows, digest.as_ref(), limit - tags.len())?;
     let tags = tags.into_iter().map(|tag| item(view, Some(tag.item.to_string()), tag, mono));
     Ok(tags.chain(manifests.into_iter().map(|manifest| item(view, None, manifest, mono))).collect())
 }

@@ -6,9 +6,9 @@ use flotilla_metadata::View;
 use flotilla_proto::{
     admin::Refused,
     metadata::{
-        TAGS_DELETED_MAX,
+        TAGS_DELETED_MAX, WHOLE_IMAGES_LEVEL,
         changes::{
-            DeleteRepositoryOutcome, PurgeManifestsOutcome, PurgeOutcome, TrashRepositoryOutcome,
+            DeleteImageOutcome, DeleteRepositoryOutcome, PurgeManifestsOutcome, PurgeOutcome, TrashRepositoryOutcome,
             UndeleteManifestOutcome, UndeleteTagOutcome,
         },
     },
@@ -44,19 +44,79 @@ impl FromStr for Selected {
 }
 
 impl Registry {
-    /// Deletes a tag, or a manifest with its tags. [`Error::Conflict`] if an index lists the manifest.
-    pub(crate) async fn delete(&self, grant: &Grant<Delete>, selected: &Selected) -> Result<(), Error> {
+    /// Deletes a tag, or an image with its tags, platforms and attachments. [`Error::Conflict`] if an index lists the image. With
+    /// `tags_version` ([`View::tags_version`]), the image must still have the same tags.
+    pub(crate) async fn delete(
+        &self,
+        grant: &Grant<Delete>,
+        selected: &Selected,
+        tags_version: Option<&str>,
+    ) -> Result<(), Error> {
         let is_expected =
             |now: Option<&Digest>| now.zip(selected.expected).is_none_or(|(now, expected)| *now == expected);
         let digest = match &selected.reference {
-            Reference::Tag(tag) => return self.delete_tag(grant, tag, Some(&is_expected)).await,
+            Reference::Tag(tag) => {
+                let moved = format!("the tag {tag} points to another image by now, so it was not deleted");
+                return self.delete_tag(grant, tag, Some(&is_expected)).await.map_err(|error| match error {
+                    Error::PreconditionFailed => Error::Refused(Refused::Outdated(moved)),
+                    error => error,
+                });
+            }
             Reference::Digest(digest) => *digest,
         };
-        let Some(index) = self.delete_unlisted(grant, digest).await?.pop() else { return Ok(()) };
+        let Some(index) = self.delete_image(grant, digest, tags_version).await?.pop() else { return Ok(()) };
         let (name, view) = (grant.repository(), self.0.metadata.view()?);
         let tags = view.repository(name)?.map(|repository| view.tags_of(repository.id, &index, None, 1));
         let tag = tags.transpose()?.and_then(|mut tags| tags.pop()).map(|tag| format!(":{tag}")).unwrap_or_default();
         Err(Error::Conflict(format!("the index {name}{tag}@{index} holds this image: delete the index first")))
+    }
+
+    /// Changes nothing if indexes list the image, and then returns some of them.
+    async fn delete_image(
+        &self,
+        grant: &Grant<Delete>,
+        digest: Digest,
+        mut tags_version: Option<&str>,
+    ) -> Result<Vec<Digest>, Error> {
+        let name = grant.repository();
+        let other_tags = || {
+            let reason = format!("the tags of the image {digest} have changed, so it was not deleted");
+            Error::Refused(Refused::Outdated(reason))
+        };
+        let view = self.view().await?;
+        let id = view.repository(name)?.ok_or_else(|| Error::NameUnknown(name.clone()))?.id;
+        let has_level = view.cluster()?.feature_level >= WHOLE_IMAGES_LEVEL;
+        match view.tags_version(id, &digest)? {
+            // A list may name the platforms after their index.
+            None if view.is_deleted_part(id, &digest)? => return Ok(Vec::new()),
+            Some(now) if tags_version.is_some_and(|shown| shown != now) => return Err(other_tags()),
+            _ => drop(view),
+        }
+        if !has_level {
+            return self.delete_unlisted(grant, digest).await;
+        }
+
+        loop {
+            let command = |guard| wire::DeleteImage {
+                repository: name.to_string(),
+                digest: digest.to_bytes().into(),
+                guard,
+                tags_version: tags_version.map(str::to_owned),
+            };
+            match self.write_guarded(grant, Effect::DeleteManifest(digest), command).await? {
+                DeleteImageOutcome::Done(_) => return Ok(Vec::new()),
+                // It has lost its first tags by this delete.
+                DeleteImageOutcome::ManifestShrunk(_) => tags_version = None,
+                DeleteImageOutcome::PreconditionFailed(_) => return Err(other_tags()),
+                DeleteImageOutcome::RepositoryUnknown(_) => return Err(Error::NameUnknown(name.clone())),
+                DeleteImageOutcome::ManifestUnknown(_) => {
+                    return Err(Error::ManifestUnknown(Reference::Digest(digest)));
+                }
+                DeleteImageOutcome::ManifestReferenced(listed) => {
+                    return Ok(listed.parents.iter().filter_map(|parent| Digest::from_bytes(parent)).collect());
+                }
+            }
+        }
     }
 
     /// Fails if the manifest has an immutable tag.
@@ -221,6 +281,8 @@ fn next_to_undelete(view: &View, name: &RepositoryName, selected: &Selected) -> 
     let lost =
         |digest: Digest| Ok::<_, Error>(view.manifest(id, &digest)?.is_none().then_some(Reference::Digest(digest)));
     let (now, deleted) = match &selected.reference {
+        // An image that was pushed again may still have tags in the trash.
+        Reference::Digest(digest) if view.is_in_trash(id, digest)? => return Ok(Some(selected.reference.clone())),
         Reference::Digest(digest) => return lost(*digest),
         Reference::Tag(tag) => (view.tag(id, tag)?.map(|tagged| tagged.digest), view.deleted_tag(id, tag)?),
     };

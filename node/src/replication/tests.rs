@@ -97,7 +97,9 @@ impl Side {
             _ if step == "backup" => self.backup = (*self.store.snapshot()).clone(),
             _ if step == "restore" => self.store.corrupt(|tables| *tables = self.backup.clone()),
             ("-", "app") => registry.delete_repository(&Grant::of_operator(app(), None)).await.unwrap(),
-            ("-", name) => registry.delete(&Grant::of_operator(app(), None), &reference(name).into()).await.unwrap(),
+            ("-", name) => {
+                registry.delete(&Grant::of_operator(app(), None), &reference(name).into(), None).await.unwrap()
+            }
             ("+", name) => {
                 _ = registry.undelete(&Grant::of_operator(app(), None), &reference(name).into()).await.unwrap()
             }

@@ -50,8 +50,9 @@ pub(crate) fn sign_in(frame: &Frame, ways: &Ways<'_>, failure: Option<&str>) -> 
     frame.page("Sign in", &content)
 }
 
-/// Asks what to delete. The answer `what` names the fields that count. They have digests, so a tag that moves meanwhile stays.
-pub(crate) fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> Markup {
+/// Asks what to delete. The answer `what` names the fields that count. They have digests, so a tag that moves meanwhile stays, and
+/// so does an image whose tags change. The question about such an image `is_repeated`.
+pub(crate) fn deletion(frame: &Frame, repository: &str, deletion: &Deletion, is_repeated: bool) -> Markup {
     fn name(image: &Doomed) -> &str {
         label(image.selected_tags.first().map(String::as_str), &image.digest)
     }
@@ -74,6 +75,9 @@ pub(crate) fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> 
         form.card.question id="deletion" method="post" action=(frame.path(&format!("-/delete/{repository}"))) {
             (form_id::field())
             h1 { (title) }
+            @if is_repeated {
+                p.note.warn role="alert" { "Not deleted yet: the tags changed after you were asked. Check the tags below." }
+            }
             @if let [image] = deletion.images.as_slice() { p.soft { "Image " code { (short(&image.digest)) } } }
             @for image in deletion.images.iter().filter(|image| !image.runs.is_empty()) {
                 p.note.bad { (name(image)) " is running in " (image.runs.join(", ")) ". New containers may fail to start." }
@@ -99,10 +103,14 @@ pub(crate) fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> 
                     small {
                         "Frees up to " (size(deletion.freed))
                         @if let Some(at) = deletion.freed_at { " in " (until(at)) } @else { " after garbage collection resumes" }
-                        ". Attached signatures and SBOMs are also deleted. Layers shared with other images are kept."
+                        ". Its platforms, signatures and SBOMs are also deleted, unless another image or tag needs them. "
+                        "Layers shared with other images are kept."
                     }
                 }
-                @for image in &free { input type="hidden" name="image" value=(image.digest); }
+                @for image in &free {
+                    input type="hidden" name="image" value=(image.digest);
+                    input type="hidden" name="tags_version" value=(image.tags_version);
+                }
             }
             @for tag in deletion.images.iter().flat_map(|image| &image.immutable_tags) {
                 p.note.warn { "The tag " (tag) " is immutable, so neither it nor its image can be deleted." }
@@ -123,12 +131,27 @@ pub(crate) fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> 
     frame.page(&title, &content)
 }
 
+/// Says that `what` is in the trash, with a button that sends the `reference` to the page `action`.
+pub(crate) fn in_trash(frame: &Frame, what: &str, action: &str, reference: Option<&str>) -> Markup {
+    let title = format!("{what} was deleted");
+    let content = html! {
+        form.card.question method="post" action=(frame.path(action)) {
+            (form_id::field())
+            h1 { (title) }
+            p { "It is still in the trash, so you can restore it." }
+            @if let Some(reference) = reference { input type="hidden" name="reference" value=(reference); }
+            div.buttons { button.btn.main { "Restore" } }
+        }
+    };
+    frame.page(&title, &content)
+}
+
 /// Says what went wrong, with a link to a page.
 pub(crate) fn failure(frame: &Frame, title: &str, reasons: &[String], back: &str) -> Markup {
     let content = html! {
         div.card.question {
             h1 { (title) }
-            @for reason in reasons { p { (reason) } }
+            @for reason in reasons { p { (super::words::message(reason)) } }
             (frame.contacts())
             p { a href=(frame.path(if back.is_empty() { frame.list_page() } else { back })) { "Back to " @if back.is_empty() { "repositories" } @else { (back) } } }
         }

@@ -9,11 +9,15 @@ use super::{
 use crate::browse::Selection;
 use crate::ui::form_id;
 use flotilla_client::words::shell_word;
-use flotilla_proto::browse::{Client, Holders, Images, Marks, Order, Place, Repositories, Repository, Summary, Trash};
+use flotilla_proto::browse::{
+    Client, Holders, Images, Marks, Order, Place, Repositories, Repository, Summary, Trash, Trashed,
+};
 use maud::{Markup, html};
 
 /// Number of platforms that a row names.
 const PLATFORMS_MAX: usize = 3;
+/// Number of the tags that the row of a deleted image names.
+const TAGS_MAX: usize = 5;
 
 const TAG: &str = "Tag";
 
@@ -300,11 +304,7 @@ fn images(pages: &Pages<'_>, tools: &Markup, [first, size, pushed, pulled]: &[Ma
             } @else {
                 table data-start=(frame.pull(Client::Docker, name, "")) {
                     thead { tr {
-                        @if frame.deletes {
-                            th.tight scope="col" {
-                                span.away { "Select" } input type="checkbox" data-all aria-label="Select all on this page";
-                            }
-                        }
+                        @if frame.deletes { (select_all()) }
                         (first) th.wide scope="col" { "Platforms" } (size) (pushed)
                         (pulled)
                         th.tight.wide scope="col" { span.away { "Pull command" } }
@@ -359,26 +359,54 @@ pub(crate) fn trash(frame: &Frame, selection: &Selection, list: &Trash) -> Marku
         @if list.items.is_empty() {
             p.text { "No deleted tags or images to restore." }
         } @else {
-            p.text.soft { "Restoring a tag also restores its image. Restoring an image also restores the tags deleted with it." }
-            form method="post" action=(frame.path(&format!("-/undelete/{name}"))) {
+            div.bar {
+                p.soft { "An image returns with its platforms, signatures and SBOMs. A tag returns with its image." }
+                @if frame.deletes { button.btn form="rows" { "Restore selected" } }
+            }
+            form id="rows" method="post" action=(frame.path(&format!("-/undelete/{name}"))) {
                 (form_id::field())
-                ul.plain { @for item in &list.items { li {
-                    @let label = label(item.tag.as_deref(), &item.digest);
-                    div {
-                        @if let Some(tag) = &item.tag { "Tag " b { (tag) } " of " } @else { "Image " }
-                        code { (short(&item.digest)) }
-                        small { "deleted by " (by(&item.deleted)) ", " (ago(item.deleted.at)) }
-                        small { "restorable for at least " (until(item.until)) }
-                    }
-                    @if frame.deletes {
-                        button.btn name="reference" value={ @if let Some(tag) = &item.tag { (tag) "@" } (item.digest) }
-                            aria-label={ "Restore " (label) } { "Restore" }
-                    }
-                } } }
+                table {
+                    thead { tr {
+                        @if frame.deletes { (select_all()) }
+                        th scope="col" { "Tag or image" } th scope="col" { "Deleted" }
+                        @if frame.deletes { th.tight scope="col" { span.away { "Action" } } }
+                    } }
+                    tbody { @for item in &list.items { (deleted_row(frame, item)) } }
+                }
             }
         }
     };
     repository(frame, &list.repository, pages.page, None, &pages.around(&content))
+}
+
+fn deleted_row(frame: &Frame, item: &Trashed) -> Markup {
+    let label = label(item.tag.as_deref().or(item.image_tags.first().map(String::as_str)), &item.digest);
+    let reference = html! { @if let Some(tag) = &item.tag { (tag) "@" } (item.digest) };
+    html! {
+        tr {
+            @if frame.deletes {
+                td { input type="checkbox" name="reference" value=(reference) aria-label={ "Select " (label) }; }
+            }
+            td.name {
+                @if let Some(tag) = &item.tag { "Tag " b { (tag) } } @else { "Image " b { (item.image_tags.iter().take(TAGS_MAX).cloned().collect::<Vec<_>>().join(", ")) } }
+                @if item.image_tags.len() > TAGS_MAX { " and more tags" }
+                small { code { (short(&item.digest)) } }
+            }
+            td {
+                "deleted by " (by(&item.deleted)) ", " (ago(item.deleted.at))
+                small { "restorable for at least " (until(item.until)) }
+            }
+            @if frame.deletes {
+                td { button.btn name="only" value=(reference) aria-label={ "Restore " (label) } { "Restore" } }
+            }
+        }
+    }
+}
+
+fn select_all() -> Markup {
+    html! {
+        th.tight scope="col" { span.away { "Select" } input type="checkbox" data-all aria-label="Select all on this page"; }
+    }
 }
 
 /// Images that hold a digest.

@@ -26,9 +26,7 @@ pub(super) fn item(item: &Item) -> Markup {
 
 /// A message, with its parts in backticks as code, and with links to the manual.
 pub(super) fn message(frame: &Frame, text: &str) -> Markup {
-    html! { @for (position, part) in visible(text).split('`').enumerate() {
-        @if position % 2 == 1 { code { (part) } } @else { (super::manual::with_links(frame, part)) }
-    } }
+    super::words::with_code(&visible(text), |prose| super::manual::with_links(frame, prose))
 }
 
 /// The reason why a form was refused, and what to change in it.

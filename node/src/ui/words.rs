@@ -89,6 +89,11 @@ pub(super) fn sentence(message: &str) -> String {
 
 /// A message of the server, with the parts between backticks as code. A backtick without a partner stays as it is.
 pub(super) fn message(text: &str) -> Markup {
+    with_code(text, |prose| html! { (prose) })
+}
+
+/// Like [`message`], with another way to write the text around the code.
+pub(super) fn with_code(text: &str, prose: impl Fn(&str) -> Markup) -> Markup {
     let mut parts = Vec::new();
     let mut rest = text;
     while let Some((before, from_code)) = rest.split_once('`')
@@ -97,7 +102,7 @@ pub(super) fn message(text: &str) -> Markup {
         parts.push((before, code));
         rest = after;
     }
-    html! { @for (before, code) in parts { (before) code { (code) } } (rest) }
+    html! { @for (before, code) in parts { (prose(before)) code { (code) } } (prose(rest)) }
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use super::configuration::{self, ApplyConfiguration, ExportConfiguration, PlanCo
 use super::findings::{Ranking, SearchFindings};
 use super::load::{GetLoad, Load};
 use super::namespaces::{
-    self, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces,
-    ListWebhooks, PlanNamespace, TestWebhook,
+    self, AddWebhook, ApplyNamespace, ConfirmWebhook, DeleteWebhook, EditWebhook, GetActivity, GetNamespace,
+    ListNamespaces, ListWebhooks, PlanNamespace, TestWebhook,
 };
 use super::overview::{self, DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers};
 use super::own_access::{GetOwnAccess, OwnAccess};
@@ -210,6 +210,7 @@ macro_rules! with_admin_requests {
             webhooks {
                 ListWebhooks => Vec<namespaces::Webhook>;
                 AddWebhook => ();
+                EditWebhook => ();
                 ConfirmWebhook => ();
                 DeleteWebhook => ();
                 TestWebhook => namespaces::Delivery;
@@ -302,6 +303,9 @@ pub struct SetCollection {
     /// Reason for the mode, shown with it.
     #[serde(default)]
     pub reason: String,
+    /// `since_wall` of the state that the caller has seen. If the mode was set again since, nothing changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected_since_wall: Option<u64>,
 }
 
 /// Asks for everything that keeps a manifest, a blob or an object of the store.
@@ -385,7 +389,7 @@ pub struct Inspect {
     pub platform: Option<String>,
 }
 
-/// Deletes a tag, or a manifest with its tags.
+/// Deletes a tag, or an image with its tags and with the platforms, signatures and SBOMs that nothing else needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -394,6 +398,9 @@ pub struct DeleteImage {
     pub repository: String,
     /// A tag, or the digest of a manifest.
     pub reference: String,
+    /// For an image, its `tags_version` from `/api/v1/deletion`. The request then fails if the image has other tags by now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tags_version: Option<String>,
 }
 
 /// Moves a repository with all its content to the trash. A cached one is deleted for good.
@@ -403,6 +410,9 @@ pub struct DeleteImage {
 pub struct DeleteRepository {
     /// Name of the repository.
     pub name: String,
+    /// The content that the caller has seen. If the repository has changed since, nothing is deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected: Option<repositories::RepositoryContent>,
 }
 
 /// Asks for the progress of the running verification, or the result of the last one.

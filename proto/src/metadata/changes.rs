@@ -1,6 +1,6 @@
 //! Commands of the log, one row each. The compiler reports a command without a row, and an outcome that a caller does not handle.
 
-use super::{CONFIGURATION_LEVEL, CONTENT_LEVEL, PURGE_PLANS_LEVEL};
+use super::{CONFIGURATION_LEVEL, CONTENT_LEVEL, PURGE_PLANS_LEVEL, SPENT_FORMS_LEVEL, WHOLE_IMAGES_LEVEL};
 use crate::wire::metadata::{self as wire, command, outcome};
 
 /// Properties of a command.
@@ -177,6 +177,7 @@ changes! {
     ReferenceForeignLayers(CONTENT_LEVEL, Later, AnyNode) => Done;
     TouchManifest(1, Later, AnyNode) => TouchManifestOutcome { Done, ManifestUnknown, RepositoryUnknown };
     DeleteManifest(1, Awaited, AnyNode) => DeleteManifestOutcome { Done, ManifestShrunk, ManifestReferenced, ManifestUnknown, RepositoryUnknown };
+    DeleteImage(WHOLE_IMAGES_LEVEL, Awaited, AnyNode) => DeleteImageOutcome { Done, ManifestShrunk, ManifestReferenced, PreconditionFailed, ManifestUnknown, RepositoryUnknown };
     DeleteTag(1, Awaited, AnyNode) => DeleteTagOutcome { Done, TagUnknown, PreconditionFailed, RepositoryUnknown };
     SweepManifests(1, Later, AnyNode) => ManifestsSwept;
     UndeleteManifest(1, Awaited, AnyNode) => UndeleteManifestOutcome { Undeleted, ManifestRejected, ManifestUnknown, RepositoryUnknown };
@@ -191,6 +192,7 @@ changes! {
     SetGcMode(1, Later, AnyNode) => ModeOutcome { Done, Unsupported };
     AddTokenKey(1, Later, AnyNode) => Done;
     EndLogin(3, Later, AnyNode) => Done;
+    SpendForm(SPENT_FORMS_LEVEL, Later, AnyNode) => Done;
     SetAcme(4, Later, AnyNode) => Done;
     SetPolicy(4, Awaited, AnyNode) => Done;
     SetRobot(4, Awaited, AnyNode) => Done;

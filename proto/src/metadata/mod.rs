@@ -69,7 +69,9 @@ pub const IMPROVEMENTS: &[&str] = &[
      the tags that they have copied to and from other kinds of registries; local, LDAP and OIDC users have no access without a \
      rule; new secrets of robots also expire while the cluster is down; `flotillactl delete --purge --everywhere` works, and \
      purges reach the blob caches and the older copies in the second store; `flotillactl config apply`, renames, \
-     and upstreams and replication rules in the API work; admins can create the robots of teams; pullers are recorded",
+     and upstreams and replication rules in the API work; admins can create the robots of teams; pullers are recorded; \
+     the platforms and signatures of a deleted image go to the trash with it; a form of the web UI \
+     that is submitted twice acts once",
 ];
 
 /// The push time of a copy whose source tells none: the first day of the year 9999.
@@ -92,8 +94,16 @@ pub const PURGE_PLANS_LEVEL: u32 = 8;
 /// Feature level from which several changes can take effect together, the state has upstreams, replication rules and pullers, and
 /// an admin can give a robot to a namespace.
 pub const CONFIGURATION_LEVEL: u32 = 8;
+/// Feature level from which a person's delete takes the platforms and attachments of an image with it.
+pub const WHOLE_IMAGES_LEVEL: u32 = 8;
 /// Feature level from which the policy and the settings of namespaces can select tags by version ranges.
 pub const VERSION_RANGES_LEVEL: u32 = 8;
+/// Feature level from which the state remembers which forms of the web UI were submitted.
+pub const SPENT_FORMS_LEVEL: u32 = 8;
+/// Time for which it remembers a form, in milliseconds.
+pub const SPENT_FORM_MS: u64 = 24 * HOUR_MS;
+/// Maximum number of such records. Above it, the oldest ones are deleted.
+pub const SPENT_FORMS_MAX: u64 = 100_000;
 /// Time for which the state remembers that an account has pulled a manifest, in milliseconds.
 pub const PULLER_HISTORY_MS: u64 = 90 * 24 * HOUR_MS;
 /// Maximum number of such records. Above it, the oldest ones are deleted.

@@ -129,6 +129,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         }),
         Command::MarkAudit(wire::MarkAudit { log_id: id(6), line: 300, hash: bytes(7, 32), node: "a".to_owned() }),
         Command::EndLogin(wire::EndLogin { login_id: id(6), until_mono: 300 }),
+        Command::SpendForm(wire::SpendForm { form_id: id(6), refund: true }),
         Command::SetChecksums(wire::SetChecksums {
             segment_list: id(1),
             number: 2,
@@ -343,6 +344,12 @@ fn commands() -> Vec<(&'static str, Command)> {
             guard: Some(wire::Guard { version: 5, ..Default::default() }),
             ignores_guard: true,
         }),
+        Command::DeleteImage(wire::DeleteImage {
+            repository: name(),
+            digest: digest(2),
+            guard: Some(wire::Guard { version: 5, ..Default::default() }),
+            tags_version: Some("0123456789abcdef".to_owned()),
+        }),
         Command::ScheduleSecondStorePurge(wire::ScheduleSecondStorePurge {
             purge: Some(wire::SecondStorePurge {
                 blobs: vec![digest(1)],
@@ -393,6 +400,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::PurgeImage(_) => "purge_image",
             Command::EmptyTrash(_) => "empty_trash",
             Command::FreePurged(_) => "free_purged",
+            Command::DeleteImage(_) => "delete_image",
             Command::PurgeManifests(_) => "purge_manifests",
             Command::ScheduleSecondStorePurge(_) => "schedule_second_store_purge",
             Command::PurgeCached(_) => "purge_cached",
@@ -437,6 +445,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::ConfigureEvents(_) => "configure_events",
             Command::MoveCursors(_) => "move_cursors",
             Command::EndLogin(_) => "end_login",
+            Command::SpendForm(_) => "spend_form",
             Command::SetChecksums(_) => "set_checksums",
             Command::SetAcme(_) => "set_acme",
             Command::MarkAudit(_) => "mark_audit",

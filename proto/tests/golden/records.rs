@@ -284,6 +284,7 @@ fn records_of_level_5_keep_their_bytes() {
     let trashed = Some(wire::TrashedRepository { until_mono: 1, at_wall: 2 });
     check_record("trashed_repository", wire::Repository { trashed, admitted: true, ..Default::default() });
     let manifest = Some(wire::Manifest { alone_mono: Some(1), ..Default::default() });
+    check_record("trashed_part", wire::Trashed { is_part: true, ..Default::default() });
     check_record("trashed_untagged", wire::Trashed { manifest, run: 2, ..Default::default() });
     let retention = vec![wire::RetentionRule { untagged_ms: 1, ..Default::default() }];
     let keep = Some(wire::KeepRules { retention, ..Default::default() });
@@ -331,6 +332,8 @@ fn records_of_accounts_and_teams_keep_their_bytes() {
     check_record("forward", wire::Forward { to: "pay/".to_owned(), until_mono: 2 });
     check_record("last_pull", wire::LastPull { at_wall: 1 });
     check_record("cluster_with_remotes", wire::Cluster { last_pulls: 1, remotes_revision: 2, ..Default::default() });
+    check_record("cluster_with_spent_forms", wire::Cluster { spent_forms: 1, ..Default::default() });
+    check_record("spent_form", wire::SpentForm { at_mono: 300 });
     let pull = wire::PullBy { manifest: Some(wire::LinkId::default()), account: "ann".to_owned(), at_wall: 3 };
     check_record("use_with_pullers", wire::UseManifests { pullers: vec![pull], ..Default::default() });
     check_record("robot_of_team", wire::Robot { team, secret, ..robot() });

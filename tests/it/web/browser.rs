@@ -56,7 +56,7 @@ async fn tour(browser: &Browser, site: &Site, base: &str) {
     browser.press(".danger", "Delete").await;
     browser.see("main", "deleted by ann").await;
     assert_eq!(status().await, 404);
-    browser.press("button", "Restore").await;
+    browser.press("td button", "Restore").await;
     browser.see("td a", "v1").await;
     assert_eq!(status().await, 200);
     browser.press("button", "Sign out").await;

@@ -72,7 +72,7 @@ impl Watched {
         browser.press("button", "Delete").await;
         browser.press("dialog .danger", "Delete").await;
         self.expect(&format!("our page, {what}"), 303).await;
-        browser.press("button", "Restore").await;
+        browser.press("td button", "Restore").await;
         browser.see("td a", "v1").await;
     }
 
@@ -106,7 +106,7 @@ impl Watched {
             browser.run(&script).await;
             self.expect(&format!("{who}, {way}"), 403).await;
         }
-        browser.see("h1", "Forbidden").await;
+        browser.see("h1", "Access denied").await;
     }
 }
 

@@ -5,12 +5,13 @@ use flotilla_tests::{ports, process::output, tool};
 use std::{path::Path, process::Command};
 
 const SBOM: &str = r#"{"spdxVersion":"SPDX-2.3","name":"app"}"#;
-const AS_TAG: &str = "--yes --key cosign.key --use-signing-config=false --new-bundle-format=false --tlog-upload=false";
-const AS_REFERRER: &str = "--yes --key cosign.key --signing-config sc.json --trusted-root tr.json";
+pub const AS_TAG: &str =
+    "--yes --key cosign.key --use-signing-config=false --new-bundle-format=false --tlog-upload=false";
+pub const AS_REFERRER: &str = "--yes --key cosign.key --signing-config sc.json --trusted-root tr.json";
 const VERIFY: &str = "verify --key cosign.pub --insecure-ignore-tlog --new-bundle-format=false";
 
 /// True if cosign succeeds. Its proxy is a closed port, so it reaches no public host.
-async fn cosign(program: &Path, dir: &Path, arguments: &str) -> bool {
+pub async fn cosign(program: &Path, dir: &Path, arguments: &str) -> bool {
     let mut command = Command::new(program);
     command.args(arguments.split(' ')).current_dir(dir).env_clear().env("HOME", dir).env("COSIGN_PASSWORD", "");
     let ended = output(command.env("HTTPS_PROXY", format!("http://{}", ports::address())), LIMIT).await.unwrap();

@@ -105,7 +105,7 @@ async fn move_to_trash(node: &Node, what: String, image: bool) -> anyhow::Result
     let found = asked.ask(Inspect { image: name.to_string(), platform: None }).await?;
     let (repository, tag) = (found.repository, found.tag.filter(|_| !image));
     let reference = tag.clone().unwrap_or_else(|| found.digest.clone());
-    asked.ask(DeleteImage { repository: repository.clone(), reference }).await?;
+    asked.ask(DeleteImage { repository: repository.clone(), reference, tags_version: None }).await?;
     if !found.runs.is_empty() {
         output::complain(&format!("warning: the image runs in {}", found.runs.join(", ")));
     }

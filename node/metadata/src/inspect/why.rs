@@ -185,14 +185,15 @@ impl View {
         let Some(repository) = get::<wire::Repository>(self.tables(), &entry)? else { return Ok(None) };
         let (id, mono) = (repository.id.as_ref(), self.mono()?);
         let mut deleted = Deleted::default();
-        let manifests = key(Table::Trash, &[id]);
-        let found = self.tables().scan(&manifests, &prefix_end(&manifests), TRASH_MAX + 1)?;
-        deleted.more |= found.len() > TRASH_MAX;
-        for (entry, value) in found.into_iter().take(TRASH_MAX) {
-            let trashed: wire::Trashed = decode(&entry, value)?;
-            let digest = &entry[manifests.len()..];
-            let trash = self.trash_of(id, digest, &trashed, &mut deleted.more)?;
-            deleted.manifests.push(DeletedManifest { digest: shown(digest, &entry)?, trash });
+        let (manifests, mut images) = (key(Table::Trash, &[id]), Vec::new());
+        let is_complete = crate::state::purge::each(self.tables(), &manifests, |digest, trashed: wire::Trashed| {
+            images.extend((!trashed.is_part).then(|| (digest.to_vec(), trashed)));
+            Ok(images.len() <= TRASH_MAX)
+        })?;
+        deleted.more |= !is_complete;
+        for (digest, trashed) in images.into_iter().take(TRASH_MAX) {
+            let trash = self.trash_of(id, &digest, &trashed, &mut deleted.more)?;
+            deleted.manifests.push(DeletedManifest { digest: shown(&digest, &manifests)?, trash });
         }
         let tags = key(Table::TrashTag, &[id]);
         let found = self.tables().scan(&tags, &prefix_end(&tags), TRASH_MAX + 1)?;

@@ -4,8 +4,11 @@
 use super::{Error, RepositoryId, View, damaged};
 use crate::state::{
     keys::{Table, key},
+    parts,
     records::get,
+    trash_index::{TrashUse, TrashUses},
 };
+use bytes::Bytes;
 use flotilla_proto::{
     oci::{
         Digest,
@@ -14,11 +17,20 @@ use flotilla_proto::{
     },
     wire::metadata as wire,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// True for a replication rule of this cluster.
 fn is_rule(actor: Option<&wire::Actor>) -> bool {
     actor.is_some_and(|actor| actor.name.starts_with("replication:"))
+}
+
+/// True if an attachment was still in the repository when its image was deleted. One that went before was withdrawn.
+fn follows(attachment: &wire::Trashed, image: &wire::Trashed) -> bool {
+    let by = attachment.by.as_ref();
+    let is_collected = by.is_none_or(|by| by.kind() == wire::ActorKind::Collection);
+    // A mirror removes the parts right after their image, often at the same recorded time.
+    let is_mirrored = is_rule(by) && attachment.at_wall == image.at_wall;
+    attachment.is_part || is_collected || is_mirrored || attachment.at_wall > image.at_wall
 }
 
 impl View {
@@ -36,13 +48,11 @@ impl View {
         Ok(cosign::subject(tag))
     }
 
-    /// The platforms and attachments of a deleted image that have only followed it into the trash, and theirs in turn. Each comes
-    /// after its own parts, so they can be restored in this order. May read the repository's whole trash.
+    /// The platforms and attachments of a deleted image that went to the trash separately, and theirs in turn. Each comes after its
+    /// own parts, so they can be restored in this order. Those that went with it (`state::parts`) return by themselves.
     pub fn parts_in_trash(&self, repository: RepositoryId, image: &Digest) -> Result<Vec<Digest>, Error> {
-        let followers = self.removed_since(repository, image)?;
-        if followers.is_empty() {
-            return Ok(Vec::new());
-        }
+        let Some(deleted) = self.trash_record(repository, image)? else { return Ok(Vec::new()) };
+        let trash = TrashUses::open(self.tables(), &self.cluster()?, repository.as_bytes())?;
 
         let mut parts = Vec::new();
         let mut seen = BTreeSet::new();
@@ -51,62 +61,62 @@ impl View {
             if has_its_parts {
                 parts.push(digest);
             } else if seen.insert(digest) {
-                open.push((digest, true));
+                let Some(record) = self.trash_record(repository, &digest)? else { continue };
+                if digest != *image && self.manifest(repository, &digest)?.is_some() {
+                    continue;
+                }
+                open.extend((digest != *image && !record.is_part).then_some((digest, true)));
 
-                let referrers = followers.iter().filter(|(_, subject)| **subject == Some(digest)).map(|(it, _)| *it);
-                let named = self.named_parts(repository, &digest)?.into_iter().filter(|it| followers.contains_key(it));
-                open.extend(referrers.chain(named).map(|part| (part, false)));
+                let children = record.manifest.unwrap_or_default().children;
+                let mut optional = trash.of(self.tables(), &digest.to_bytes(), TrashUse::Subject, usize::MAX)?;
+                let mut required = self.deleted_signatures(repository, &digest)?;
+                if record.sparse { &mut optional } else { &mut required }.extend(children);
+                open.extend(required.iter().filter_map(|part| Some((Digest::from_bytes(part)?, false))));
+                for part in optional.iter().filter_map(|part| Digest::from_bytes(part)) {
+                    let has_followed = self.trash_record(repository, &part)?.is_some_and(|it| follows(&it, &deleted));
+                    open.extend(has_followed.then_some((part, false)));
+                }
             }
         }
-        parts.retain(|part| part != image);
         Ok(parts)
     }
 
-    /// The manifests in the trash whose removal may be a consequence of that of the image, each with its subject.
-    ///
-    /// Usually the parts of an image stay in the repository for as long as it can be restored. But a pause of garbage collection
-    /// extends that time, and a mirror removes the parts at once.
-    fn removed_since(
-        &self,
-        repository: RepositoryId,
-        image: &Digest,
-    ) -> Result<BTreeMap<Digest, Option<Digest>>, Error> {
-        let mut removed = BTreeMap::new();
-        let Some(image) = self.trash_record(repository, image)? else { return Ok(removed) };
-        let is_paused = self.gc()?.1.mode() != wire::GcMode::On;
-        let is_copy = image.manifest.as_ref().is_some_and(|manifest| is_rule(manifest.by.as_ref()));
-        if !is_paused && !is_copy {
-            return Ok(removed);
-        }
-
-        for deleted in self.deleted_manifests(repository, None, usize::MAX)? {
-            let by = deleted.by.as_ref();
-            let is_collected = is_paused && by.is_none_or(|by| by.kind() == wire::ActorKind::Collection);
-            // A signature that a rule has removed before its image was withdrawn at the source.
-            let is_mirrored = is_rule(by) && deleted.at_wall >= image.at_wall;
-            if is_collected || is_mirrored {
-                let record = self.trash_record(repository, &deleted.digest)?;
-                let subject = record.and_then(|record| Digest::from_bytes(&record.manifest?.subject?));
-                removed.insert(deleted.digest, subject);
-            }
-        }
-        Ok(removed)
-    }
-
-    /// The manifests that a deleted index lists, and the targets of the tags that went with it as their subject.
-    fn named_parts(&self, repository: RepositoryId, image: &Digest) -> Result<Vec<Digest>, Error> {
-        let manifest = self.trash_record(repository, image)?.and_then(|record| record.manifest).unwrap_or_default();
-        let mut parts = Vec::from_iter(manifest.children.iter().filter_map(|child| Digest::from_bytes(child)));
-
+    /// The targets of the tags that went to the trash with this manifest as their subject, and do not exist again.
+    fn deleted_signatures(&self, repository: RepositoryId, image: &Digest) -> Result<Vec<Bytes>, Error> {
+        let mut targets = Vec::new();
         for tag in cosign::tags(image).map(|(tag, _)| tag).chain(attachment::exact_referrers_tag(image)) {
             let record = key(Table::TrashTag, &[repository.as_bytes(), tag.as_str().as_bytes()]);
-            let went_with_image = get::<wire::TrashedTag>(self.tables(), &record)?.filter(|tag| tag.with_subject);
-            parts.extend(went_with_image.and_then(|tag| Digest::from_bytes(&tag.digest)));
+            if let Some(deleted) = get::<wire::TrashedTag>(self.tables(), &record)?
+                && deleted.with_subject
+                && self.tag_record(repository, tag.as_str())?.is_none()
+            {
+                targets.push(deleted.digest);
+            }
         }
-        Ok(parts)
+        Ok(targets)
     }
 
-    fn trash_record(&self, repository: RepositoryId, digest: &Digest) -> Result<Option<wire::Trashed>, Error> {
+    /// True if the trash has a record of the manifest, even if that was pushed again.
+    pub fn is_in_trash(&self, repository: RepositoryId, digest: &Digest) -> Result<bool, Error> {
+        Ok(self.trash_record(repository, digest)?.is_some())
+    }
+
+    /// True if the manifest is in the trash as a part of a deleted image.
+    pub fn is_deleted_part(&self, repository: RepositoryId, digest: &Digest) -> Result<bool, Error> {
+        Ok(self.trash_record(repository, digest)?.is_some_and(|record| record.is_part))
+    }
+
+    /// A short text that changes when the manifest gains or loses a tag. `None` if the repository does not have the manifest.
+    pub fn tags_version(&self, repository: RepositoryId, digest: &Digest) -> Result<Option<String>, Error> {
+        let Some(manifest) = self.manifest(repository, digest)? else { return Ok(None) };
+        Ok(Some(parts::tags_version(self.tables(), repository.as_bytes(), &digest.to_bytes(), &manifest)?))
+    }
+
+    pub(super) fn trash_record(
+        &self,
+        repository: RepositoryId,
+        digest: &Digest,
+    ) -> Result<Option<wire::Trashed>, Error> {
         let record = key(Table::Trash, &[repository.as_bytes(), &digest.to_bytes()]);
         Ok(get::<wire::Trashed>(self.tables(), &record)?)
     }

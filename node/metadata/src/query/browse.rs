@@ -223,6 +223,11 @@ impl View {
         Ok(tag.and_then(|tag| Digest::from_bytes(&tag.digest)))
     }
 
+    /// True if a form of the web UI was submitted recently.
+    pub fn is_form_spent(&self, form_id: &[u8]) -> Result<bool, Error> {
+        Ok(self.tables.get(&key(Table::SpentForm, &[form_id]))?.is_some())
+    }
+
     /// True if a login has expired, or its user has signed out.
     pub fn has_ended(&self, login: &wire::EndLogin) -> Result<bool, Error> {
         let record = timed(Table::EndedLogin, login.until_mono, &login.login_id);

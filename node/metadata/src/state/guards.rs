@@ -25,6 +25,7 @@ pub(super) fn protect(guard: Option<&wire::Guard>, tag: &[u8]) -> Option<Outcome
 pub(super) fn guard_of(command: &Command) -> Option<(Option<&wire::Guard>, &str)> {
     let (Command::PutManifest(wire::PutManifest { guard, repository, .. })
     | Command::DeleteManifest(wire::DeleteManifest { guard, repository, .. })
+    | Command::DeleteImage(wire::DeleteImage { guard, repository, .. })
     | Command::PurgeImage(wire::PurgeImage { guard, repository, .. })
     | Command::PurgeManifests(wire::PurgeManifests { guard, repository, ignores_guard: false, .. })
     | Command::UndeleteManifest(wire::UndeleteManifest { guard, repository, .. })

@@ -47,6 +47,7 @@ pub fn violations(tables: &dyn Tables) -> Result<Vec<String>, TablesError> {
     check.retention()?;
     check.objects()?;
     check.memory()?;
+    check.spent_forms()?;
     check.token_keys()?;
     check.access()?;
     check.events()?;
@@ -429,6 +430,14 @@ impl Check<'_> {
         self.mirrors(&at)
     }
 
+    fn spent_forms(&mut self) -> Checked {
+        let mut at = Index::of(Table::SpentFormAt);
+        each(self.tables, Table::SpentForm, &[], |id, record: wire::SpentForm| {
+            self.wants(&mut at, &[&record.at_mono.to_be_bytes(), id])
+        })?;
+        self.mirrors(&at)
+    }
+
     /// Checks that only the newest key signs, and that the others were replaced after they were created.
     fn token_keys(&mut self) -> Checked {
         let mut keys = Vec::new();
@@ -482,6 +491,8 @@ impl Check<'_> {
         self.expect(cluster.blobs == blobs, || "the total number of blobs is wrong".to_owned());
         self.expect(cluster.blob_bytes == bytes, || "the total size of all blobs is wrong".to_owned());
         self.expect(cluster.sessions == sessions, || "the total number of open sessions is wrong".to_owned());
+        let spent_forms = count(self.tables, Table::SpentForm, &[])?;
+        self.expect(cluster.spent_forms == spent_forms, || "the total number of spent forms is wrong".to_owned());
         Ok(())
     }
 }

@@ -99,7 +99,10 @@ impl Machine<'_> {
         self.put_repository(&repository)?;
         self.add_push_events(&repository, digest, &manifest, &command.tags)?;
         if created && !cached {
-            self.restore_signatures(&mut repository, digest)?;
+            match self.tables.get(&key(Table::Trash, &[&repository.id, digest]))? {
+                Some(_) => self.restore_attachments(&mut repository, vec![digest.clone()])?,
+                None => self.restore_signatures(&mut repository, digest)?,
+            }
         }
         Ok(Outcome::ManifestPut(wire::ManifestPut { digest: digest.clone(), created }))
     }

@@ -59,20 +59,33 @@ impl Machine<'_> {
         Ok(())
     }
 
-    /// Restores the tags that were deleted with an image, except those that exist again.
-    pub(super) fn restore_signatures(
-        &mut self,
-        repository: &mut wire::Repository,
+    /// The tags that were deleted with an image and can return, because they do not exist again.
+    pub(super) fn deleted_signature_tags(
+        &self,
+        repository: &wire::Repository,
         image: &[u8],
-    ) -> Result<(), TablesError> {
+    ) -> Result<Vec<(Tag, wire::TrashedTag)>, TablesError> {
+        let mut deleted = Vec::new();
         for name in self.signature_tags(repository, image) {
             let record = key(Table::TrashTag, &[&repository.id, name.as_str().as_bytes()]);
             let trashed = self.get::<wire::TrashedTag>(&record)?;
             if let Some(trashed) = trashed.filter(|trashed| trashed.with_subject && self.can_return(trashed.until_mono))
                 && self.tag(&repository.id, name.as_str())?.is_none()
             {
-                self.return_tag(repository, name.as_str().as_bytes(), &trashed)?;
+                deleted.push((name, trashed));
             }
+        }
+        Ok(deleted)
+    }
+
+    /// Restores the tags that were deleted with an image, except those that exist again.
+    pub(super) fn restore_signatures(
+        &mut self,
+        repository: &mut wire::Repository,
+        image: &[u8],
+    ) -> Result<(), TablesError> {
+        for (name, trashed) in self.deleted_signature_tags(repository, image)? {
+            self.return_tag(repository, name.as_str().as_bytes(), &trashed)?;
         }
         Ok(())
     }

@@ -3,7 +3,6 @@
 
 use super::apply::{Applied, Machine};
 use super::cached::is_cached;
-use super::foreign_layers::required_blobs;
 use super::keys::{Table, key, queued, split_queued};
 use super::levels;
 use super::manifests::MANIFEST_UNKNOWN;
@@ -45,7 +44,7 @@ impl Machine<'_> {
         let until_mono = self.lease_end();
         let manifest = wire::Manifest { tags: 0, waits: None, uncounted: false, ..manifest.clone() };
         let (at_wall, by) = (self.cluster.wall, self.actor());
-        let trashed = wire::Trashed { manifest: Some(manifest), until_mono, at_wall, sparse, by, run: 0 };
+        let trashed = wire::Trashed { manifest: Some(manifest), until_mono, at_wall, sparse, by, ..Default::default() };
         if let Some(body) = self.tables.get(&key(Table::ManifestBody, &[id, digest]))? {
             self.tables.put(&key(Table::TrashBody, &[id, digest]), &body)?;
         }
@@ -108,24 +107,22 @@ impl Machine<'_> {
         };
         let live = self.manifest(&id, digest)?;
         let created = live.is_none();
+        let mut returned = vec![command.digest.clone()];
         let mut manifest = match live {
             Some(live) => live,
             None => {
                 let kept = trashed.manifest.unwrap_or_default();
-                let required = required_blobs(&kept);
-                if let Some(rejected) = self.missing(Some(&id), &required, &kept.children, trashed.sparse)? {
-                    return Ok(Outcome::ManifestRejected(rejected));
-                }
-                if let Some(refusal) = self.check_room(command.guard.as_ref(), &id, &kept.blobs, &kept.children, 0)? {
+                let platforms = match self.platforms_to_restore(&id, digest)? {
+                    Ok(platforms) => platforms,
+                    Err(rejected) => return Ok(Outcome::ManifestRejected(rejected)),
+                };
+                let manifests = platforms.iter().map(|platform| &platform.manifest).chain([&kept]);
+                let blobs = Vec::from_iter(manifests.flat_map(|manifest| manifest.blobs.clone()));
+                if let Some(refusal) = self.check_room(command.guard.as_ref(), &id, &blobs, &kept.children, 0)? {
                     return Ok(refusal);
                 }
-                let body = key(Table::TrashBody, &[&id, digest]);
-                let body = self.tables.get(&body)?.ok_or_else(|| damaged("body of a deleted manifest", &body))?;
-                self.create(&mut repository, digest, &kept, &body)?;
-                repository.cached = false;
-                let (digest, media_type, size) = (command.digest.clone(), kept.media_type.clone(), kept.size);
-                let undeleted = wire::Event { digest, media_type, size, ..wire::Event::default() };
-                self.add_event(EventKind::UndeleteManifest, &repository, undeleted)?;
+                returned.extend(self.restore_parts(&mut repository, platforms)?);
+                self.recreate(&mut repository, digest, &kept)?;
                 kept
             }
         };
@@ -144,9 +141,26 @@ impl Machine<'_> {
         self.put(&key(Table::Manifest, &[&id, digest]), &manifest)?;
         self.put_repository(&repository)?;
         if created {
-            self.restore_signatures(&mut repository, digest)?;
+            self.restore_attachments(&mut repository, returned)?;
         }
         Ok(Outcome::Undeleted(wire::Undeleted { tags, more }))
+    }
+
+    /// Writes a deleted manifest's body and references again. The caller writes its record and the repository.
+    pub(super) fn recreate(
+        &mut self,
+        repository: &mut wire::Repository,
+        digest: &[u8],
+        manifest: &wire::Manifest,
+    ) -> Result<(), TablesError> {
+        let body = key(Table::TrashBody, &[&repository.id, digest]);
+        let body = self.tables.get(&body)?.ok_or_else(|| damaged("body of a deleted manifest", &body))?;
+        self.create(repository, digest, manifest, &body)?;
+        repository.cached = false;
+
+        let (media_type, size) = (manifest.media_type.clone(), manifest.size);
+        let undeleted = wire::Event { digest: Bytes::copy_from_slice(digest), media_type, size, ..Default::default() };
+        self.add_event(EventKind::UndeleteManifest, repository, undeleted)
     }
 
     /// Restores the tags that were deleted with a manifest, except those that exist again.

@@ -4,13 +4,14 @@ use super::prelude::*;
 use super::quotas::{change_within_quotas, quota_needs};
 use crate::{
     admin::names::{self, repository_name},
-    auth::Delete,
+    auth::{Delete, Obstacle},
     registry::Selected,
 };
 use flotilla_metadata::clock;
 use flotilla_proto::{
     admin::{
         Deleted, Undeleted,
+        repositories::RepositoryContent,
         requests::{DeleteImage, DeleteRepository, GetTrash, Undelete},
         retention::{DeletedRepository, ListDeletedRepositories, PurgeRepository, UndeleteRepository},
     },
@@ -50,7 +51,7 @@ impl Handler for DeleteImage {
     async fn run(self, context: &Context) -> Result<()> {
         let selected: Selected = names::parse(&self.reference, "tag or digest")?;
         let grant = context.grant_for_existing(&self.repository).await?;
-        context.registry().delete(&grant, &selected).await?;
+        context.registry().delete(&grant, &selected, self.tags_version.as_deref()).await?;
         info!("{} deleted {} of {}", context.who(), selected.reference, self.repository);
         Ok(())
     }
@@ -68,7 +69,7 @@ impl Handler for Undelete {
             Some(tags) => tags,
             // The route takes a list, in which a tag may have brought its manifest back already.
             None if context.is_from_route => return Ok(Undeleted { tags: 0 }),
-            // A manifest that was pushed again may still have tags in the trash. Otherwise the error says why nothing is restored.
+            // Its error says why nothing is restored.
             None => context.registry().restore(&grant, &selected.reference).await?,
         };
         info!(tags, "{} undeleted {} of {}", context.who(), selected.reference, self.repository);
@@ -82,7 +83,15 @@ impl Handler for DeleteRepository {
         Effect::Changes(|request| AuditEvent::about("repository", "delete").repository(&request.name).deletion());
 
     async fn run(self, context: &Context) -> Result<()> {
-        context.registry().delete_repository(&context.grant_for_existing(&self.name).await?).await?;
+        let grant = context.grant_for_existing(&self.name).await?;
+        if let Some(expected) = self.expected
+            && let Some(found) = context.metadata().view()?.repository(grant.repository())?
+            && expected != (RepositoryContent { tags: found.tags, size: found.bytes, pushed: Time(found.pushed_wall) })
+        {
+            return Err(Obstacle::RepositoryChanged(self.name).into());
+        }
+
+        context.registry().delete_repository(&grant).await?;
         info!("{} deleted the repository {}", context.who(), self.name);
         Ok(())
     }
@@ -140,10 +149,9 @@ impl Handler for UndeleteRepository {
         let undelete = wire::UndeleteRepository { repository: name.clone(), new_name: new_name.to_string() };
         match change_within_quotas(context, needs, undelete, Restore::UndeleteRepository).await? {
             UndeleteRepositoryOutcome::RepositoryUnknown(_) => return Err(unknown()),
-            UndeleteRepositoryOutcome::Done(wire::Done { count: 0 }) => refuse!(
-                AlreadyExists,
-                "the name {new_name} is in use: choose another one with --as, and copy the images back with `flotillactl copy`"
-            ),
+            UndeleteRepositoryOutcome::Done(wire::Done { count: 0 }) => {
+                return Err(Obstacle::RepositoryNameInUse(new_name.to_string()).into());
+            }
             UndeleteRepositoryOutcome::Done(_) => {
                 info!("{} restored the repository {name} as {new_name}", context.who())
             }

@@ -136,6 +136,10 @@ impl Page<'_> {
         }
 
         let settings = self.ask(GetNamespace { namespace: name }).await?;
+        if settings.exists == Some(false) && !self.is_post {
+            let page = crate::ui::namespace::missing(self.frame, &settings, self.is_admin());
+            return Ok(super::call::html(http::StatusCode::NOT_FOUND, page));
+        }
         self.show_section(Section::Ownership, error, move |page| page.ownership(&settings)).await
     }
 

@@ -142,7 +142,8 @@ async fn run(call: &Call<'_>, caller: &Caller, target: &Target) -> Result<Respon
         Target::Change(change, name) => {
             call.delete_grant(caller, name)?;
             let References { references } = call.json(r#"expected a body like {"references": ["v1"]}"#).await?;
-            Ok(json(&BTreeMap::from([("results", call.change(caller, *change, name, references, None).await?)])))
+            let results = call.change(caller, *change, name, (references, Vec::new()), None).await?;
+            Ok(json(&BTreeMap::from([("results", results)])))
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::{
     Web, field,
     operations::http_error,
+    sent_form::SentForm,
     target::{Change, Form, Read},
 };
 use crate::{
@@ -38,6 +39,7 @@ use flotilla_proto::{
 };
 use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use serde::{Serialize, de::DeserializeOwned};
+use std::sync::OnceLock;
 
 /// Number of items in a page, and of references in a request.
 const ITEMS_MAX: usize = 100;
@@ -54,6 +56,7 @@ pub(in crate::http) struct Call<'a> {
     pub(super) head: &'a Parts,
     pub(super) origin: &'a Origin<'a>,
     pub(super) who: &'a Who,
+    pub(super) sent_form: OnceLock<SentForm>,
     body: &'a RequestBody,
 }
 
@@ -90,7 +93,7 @@ impl<'a> Call<'a> {
         who: &'a Who,
     ) -> Result<Self, Error> {
         let web = http_server.setup().web.as_ref().ok_or(PathError::NotFound)?;
-        Ok(Self { http_server, web, head, origin, who, body })
+        Ok(Self { http_server, web, head, origin, who, sent_form: OnceLock::new(), body })
     }
 
     /// Answers with HTML in `frame`, or without one with JSON.
@@ -173,7 +176,10 @@ impl<'a> Call<'a> {
                 let grant = self.former_images_grant(caller, &name)?;
                 let selected = selected(&query.all("reference").collect::<Vec<_>>())?;
                 let deletion = browser.deletion(&grant, selected, everything).await?;
-                show(caller, frame, deletion, move |frame, deletion| forms::deletion(frame, name.as_str(), deletion))
+                let is_repeated = query.get("again").is_some();
+                show(caller, frame, deletion, move |frame, deletion| {
+                    forms::deletion(frame, name.as_str(), deletion, is_repeated)
+                })
             }
             Read::Cluster if !self.observes(caller) => return Err(Error::NoObserver),
             Read::Cluster => {
@@ -233,13 +239,14 @@ impl<'a> Call<'a> {
         Ok(response)
     }
 
-    /// Deletes or undeletes each reference, with the statuses and audit lines of the REST API. `auth` is for the audit log.
+    /// Deletes or undeletes each reference, with the statuses and audit lines of the REST API. `tags_versions` is empty, or has
+    /// the [`DeleteImage::tags_version`] of each reference. `auth` is for the audit log.
     pub(super) async fn change(
         &self,
         caller: &Caller,
         change: Change,
         name: &RepositoryName,
-        references: Vec<String>,
+        (references, tags_versions): (Vec<String>, Vec<String>),
         auth: Option<&'static str>,
     ) -> Result<Vec<Outcome>, Error> {
         let repository = self.delete_grant(caller, name)?.repository().to_string();
@@ -257,7 +264,9 @@ impl<'a> Call<'a> {
             let (event, result) = match change {
                 Change::Delete => {
                     let event = if matches!(selected.reference, Reference::Tag(_)) { "untag" } else { "delete" };
-                    let request = DeleteImage { repository: repository.clone(), reference: reference.clone() };
+                    let tags_version = tags_versions.get(outcomes.len()).cloned();
+                    let request =
+                        DeleteImage { repository: repository.clone(), reference: reference.clone(), tags_version };
                     (event, self.web.admin.call_from_route(user, Invocation::of(request)).await)
                 }
                 Change::Undelete => {

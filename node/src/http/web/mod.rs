@@ -20,8 +20,10 @@ mod repository;
 mod robots;
 mod running;
 mod scans;
+mod sent_form;
 mod sign_in;
 mod target;
+mod trash;
 pub(super) mod ui;
 mod users;
 

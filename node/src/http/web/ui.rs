@@ -6,10 +6,11 @@ use super::{
     operations::{self, Page},
     see_other,
     sign_in::{self, CALLBACK, SIGN_IN, SIGN_OUT},
-    target::{Change, Read, Target, Work},
+    target::{Read, Target, Work},
 };
 use crate::{
     auth::{Caller, NotVerified, Push, Right, Role},
+    browse::Selection,
     http::{
         admission,
         body::Body,
@@ -27,6 +28,7 @@ use crate::{
 use flotilla_metadata::backup;
 use flotilla_proto::{
     admin::{namespaces::namespace_of, overview::GetOverview, own_access::GetOwnAccess},
+    browse::Order,
     oci::RepositoryName,
 };
 use http::{HeaderValue, Method, Response, StatusCode, header};
@@ -75,9 +77,14 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
         ..Frame::default()
     };
     let mut visit = Visit { call, is_post, frame };
-    let response = match backup::fail_if_missing(visit.answer(path, target)).await {
-        Ok(response) => response,
-        Err(error) => visit.fail(&error, repository.as_ref()).await,
+    let result = backup::fail_if_missing(visit.answer(path, target)).await;
+    // A repeated form may fail in any way, for example because its first submit has deleted something. That failure would mislead.
+    let response = match (call.already_sent(&visit.frame), result) {
+        (Some(response), _) | (None, Ok(response)) => response,
+        (None, Err(error)) => match visit.folder_instead(&error, path).await {
+            Some(folder) => see_other(&visit.frame.path(&folder)),
+            None => visit.fail(&error, repository.as_ref()).await,
+        },
     };
 
     // The browser signs out whatever fails here.
@@ -134,6 +141,9 @@ impl Visit<'_> {
             false => call.head.uri.query().unwrap_or_default().replace('+', "%20"),
         };
         let form = Query::of_form(&fields);
+        if self.is_post {
+            call.receive_form(path, &fields);
+        }
         if [SIGN_IN, forms::PROVIDER, password::PATH].contains(&path) {
             self.frame.here = sign_in::next(Query::of(&call.head.uri).get("next"));
         }
@@ -191,6 +201,9 @@ impl Visit<'_> {
                 examples.iter().find(|name| self.may_push(&caller, name)).map(ToString::to_string);
         }
 
+        if let Some(response) = call.already_sent(&self.frame) {
+            return Ok(response);
+        }
         if let Some(question) = form.get(confirmation::FIELD).filter(|_| self.is_post) {
             let fields: Vec<(String, String)> = form.pairs().collect();
             return Ok(html(StatusCode::OK, confirmation::page(&self.frame, path, &question, &fields)));
@@ -216,7 +229,9 @@ impl Visit<'_> {
                 call.end_login_as_page(&caller, &form.get("id").unwrap_or_default(), &self.frame).await
             }
             Target::Logins | Target::EndLogin => call.logins_as_page(&caller, &self.frame).await,
-            Target::Change(change, name) if self.is_post => self.change(&caller, change, &name, form).await,
+            Target::Change(change, name) if self.is_post => {
+                call.change_as_page(&caller, change, &name, form, &self.frame).await
+            }
             Target::Change(_, name) => Ok(see_other(&self.frame.path(name.as_str()))),
         }
     }
@@ -265,26 +280,31 @@ impl Visit<'_> {
         };
     }
 
-    async fn change(
-        &self,
-        caller: &Caller,
-        change: Change,
-        name: &RepositoryName,
-        form: Query<'_>,
-    ) -> Result<Response<Body>, Error> {
-        let references = form.all(form.get("what").as_deref().unwrap_or("reference")).collect();
-        let outcomes = self.call.change(caller, change, name, references, AUTH).await?;
-        let (title, next) = match change {
-            Change::Delete => ("Some items could not be deleted", format!("-/deleted/{name}")),
-            Change::Undelete => ("Some items could not be restored", name.to_string()),
+    /// The folder `shop/`, if `path` is `shop` and the reader can see that folder but no such repository.
+    async fn folder_instead(&self, error: &Error, path: &str) -> Option<String> {
+        let is_denied = matches!(error, Error::Denied(_));
+        let is_unknown = matches!(error, Error::Registry(registry::Error::NameUnknown(_)));
+        // After signing in, an anonymous reader may see the repository.
+        let is_unseen = is_unknown || is_denied && self.frame.user.is_some();
+        if self.is_post || !is_unseen {
+            return None;
+        }
+
+        let folder = format!("{}/", path.parse::<RepositoryName>().ok()?);
+        let listing = self.call.http_server.access().policy().listing(&self.call.reader().await.ok()?.caller)?;
+        if is_denied && listing.scope().contains_all(&folder) {
+            return Some(folder);
+        }
+        let first = Selection {
+            text: String::new(),
+            order: Order::Name,
+            cursor: Vec::new(),
+            limit: 1,
+            folds: false,
+            is_page: false,
         };
-        let Some(first) = outcomes.iter().find_map(|outcome| outcome.error.as_ref()) else {
-            return Ok(see_other(&self.frame.path(&next)));
-        };
-        let lines = outcomes.iter().map(|outcome| {
-            format!("{}: {}", outcome.reference, outcome.error.as_ref().map_or("done", |failure| &failure.message))
-        });
-        Ok(html(first.status, forms::failure(&self.frame, title, &lines.collect::<Vec<_>>(), name.as_str())))
+        let found = self.call.web.browser.repositories(&listing, folder.clone(), first).await.ok()?;
+        (!found.repositories.is_empty()).then_some(folder)
     }
 
     async fn fail(&self, error: &Error, repository: Option<&RepositoryName>) -> Response<Body> {
@@ -293,10 +313,14 @@ impl Visit<'_> {
             self.call.audit_denial(error, repository, AUTH).await;
         }
         if must_sign_in {
-            return see_other(&self.frame.sign_in());
+            let kept = self.call.keep_form(&self.frame, "your session has ended");
+            return kept.unwrap_or_else(|| see_other(&self.frame.sign_in()));
         }
         if let Error::NotVerified(NotVerified::Ended(reason)) = error {
             return self.call.sign_in_again(&self.frame, reason);
+        }
+        if let Some(offer) = repository.and_then(|name| self.call.offer_to_restore(error, name, &self.frame)) {
+            return offer;
         }
         let Failure { mut status, message, .. } = Failure::of(error);
         if status == StatusCode::UNAUTHORIZED {
@@ -311,7 +335,22 @@ impl Visit<'_> {
             Error::Registry(registry::Error::NameUnknown(_)) => (message, None),
             _ => (message, repository),
         };
-        let title = status.canonical_reason().unwrap_or("Error");
+        let title = title_of(status);
         html(status, forms::failure(&self.frame, title, &[message], back.map_or("", RepositoryName::as_str)))
+    }
+}
+
+/// The title of an error page.
+fn title_of(status: StatusCode) -> &'static str {
+    match status {
+        StatusCode::BAD_REQUEST => "Invalid input",
+        StatusCode::FORBIDDEN => "Access denied",
+        StatusCode::NOT_FOUND => "Not found",
+        StatusCode::METHOD_NOT_ALLOWED => "Not available",
+        StatusCode::PRECONDITION_FAILED => "The page was out of date",
+        StatusCode::TOO_MANY_REQUESTS => "Too many requests",
+        StatusCode::SERVICE_UNAVAILABLE => "Temporarily unavailable",
+        _ if status.is_server_error() => "Something went wrong",
+        _ => "This is not possible",
     }
 }

@@ -1076,7 +1076,7 @@ components:
       type: object
     DeleteImage:
       additionalProperties: false
-      description: Deletes a tag, or a manifest with its tags.
+      description: Deletes a tag, or an image with its tags and with the platforms, signatures and SBOMs that nothing else needs.
       properties:
         reference:
           description: A tag, or the digest of a manifest.
@@ -1084,6 +1084,11 @@ components:
         repository:
           description: Name of the repository.
           type: string
+        tags_version:
+          description: For an image, its `tags_version` from `/api/v1/deletion`. The request then fails if the image has other tags by now.
+          type:
+          - string
+          - 'null'
       required:
       - repository
       - reference
@@ -1129,6 +1134,11 @@ components:
       additionalProperties: false
       description: Moves a repository with all its content to the trash. A cached one is deleted for good.
       properties:
+        expected:
+          anyOf:
+          - $ref: '#/components/schemas/RepositoryContent'
+          - type: 'null'
+          description: The content that the caller has seen. If the repository has changed since, nothing is deleted.
         name:
           description: Name of the repository.
           type: string
@@ -1422,6 +1432,54 @@ components:
           default: ''
           description: Its name, like `ci-pay` or `pay/ci`.
           type: string
+        replaces:
+          description: The permissions that the caller has read. If it has others by now, the request is refused with the difference.
+          items:
+            type: string
+          type:
+          - array
+          - 'null'
+      type: object
+    EditWebhook:
+      additionalProperties: false
+      description: Changes a webhook. It keeps what the request leaves out, and the events that it has not delivered yet.
+      properties:
+        authorization:
+          anyOf:
+          - $ref: '#/components/schemas/Password'
+          - type: 'null'
+          description: New value of the header `Authorization`; empty to remove it.
+        events:
+          description: All its events from now on; empty for all that its format has.
+          items:
+            type: string
+          type:
+          - array
+          - 'null'
+        format:
+          anyOf:
+          - $ref: '#/components/schemas/WebhookFormat'
+          - type: 'null'
+          description: New payload format.
+        name:
+          description: Name of the webhook.
+          type: string
+        namespace:
+          description: Name of the namespace.
+          type: string
+        replaces:
+          description: The `version` that the caller has read. If the webhook has changed since, the request is refused with the difference.
+          type:
+          - string
+          - 'null'
+        url:
+          anyOf:
+          - $ref: '#/components/schemas/Password'
+          - type: 'null'
+          description: New address of the receiver. For another host, a webhook with an `Authorization` header also needs `authorization`.
+      required:
+      - namespace
+      - name
       type: object
     EmptyTrash:
       additionalProperties: false
@@ -3652,6 +3710,28 @@ components:
       - copies
       - warnings
       type: object
+    RepositoryContent:
+      additionalProperties: false
+      description: The figures of a repository that change when something is pushed to it, as `ListImages` returns them.
+      properties:
+        pushed:
+          $ref: '#/components/schemas/Time'
+          description: Time of its last push.
+        size:
+          description: Its size in bytes.
+          format: uint64
+          minimum: 0
+          type: integer
+        tags:
+          description: Number of its tags.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - tags
+      - size
+      - pushed
+      type: object
     ResetPassword:
       additionalProperties: false
       description: Gives a local user a new password, and ends their sessions.
@@ -3912,6 +3992,13 @@ components:
       additionalProperties: false
       description: Pauses or resumes garbage collection.
       properties:
+        expected_since_wall:
+          description: '`since_wall` of the state that the caller has seen. If the mode was set again since, nothing changes.'
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
         mode:
           description: '`on`, `paused` or `verify`.'
           type: string
@@ -4020,6 +4107,12 @@ components:
           minimum: 0
           type:
           - integer
+          - 'null'
+        renamed_to:
+          default: null
+          description: Its new name, if it was renamed and pulls of this name are still forwarded.
+          type:
+          - string
           - 'null'
         suspension:
           description: If it is suspended, an explanation of that.
@@ -4447,6 +4540,11 @@ components:
         allow_blocked:
           description: Set the tag even if a trust rule would block its pulls.
           type: boolean
+        expected:
+          description: With `replace`, the digest that the caller has seen at the tag. If the tag points to a third image, nothing changes.
+          type:
+          - string
+          - 'null'
         from:
           description: The image, like `dev/api:v1` or `dev/api@sha256:…`.
           type: string
@@ -4916,7 +5014,7 @@ components:
       description: A webhook of a namespace.
       properties:
         added_by:
-          description: The user who has added it, or confirmed it last.
+          description: The user who last added it, confirmed it or changed its URL.
           type: string
         chat:
           description: True if it sends chat messages.
@@ -4937,6 +5035,10 @@ components:
           - type: 'null'
           default: null
           description: Set if it sends the events of Harbor.
+        has_authorization:
+          default: false
+          description: True if it sends an `Authorization` header.
+          type: boolean
         name:
           description: Name of the webhook.
           type: string
@@ -4952,6 +5054,10 @@ components:
           type:
           - string
           - 'null'
+        version:
+          default: ''
+          description: An opaque value that changes with its URL, its `Authorization` header, its format and its events.
+          type: string
       required:
       - name
       - origin
@@ -4960,6 +5066,21 @@ components:
       - events
       - deliveries
       type: object
+    WebhookFormat:
+      description: The payload formats of a webhook.
+      oneOf:
+      - const: events
+        description: Notifications in the format of registry:2.
+        type: string
+      - const: chat
+        description: Chat messages.
+        type: string
+      - const: harbor
+        description: Harbor's default format.
+        type: string
+      - const: cloudevents
+        description: Harbor's CloudEvents format.
+        type: string
     Why:
       description: |-
         Everything that keeps a digest or an object of the store. The lists have a maximum length; `more` is true if one is
@@ -5296,7 +5417,7 @@ paths:
           description: Success
         default:
           $ref: '#/components/responses/Errors'
-      summary: Deletes a tag, or a manifest with its tags.
+      summary: Deletes a tag, or an image with its tags and with the platforms, signatures and SBOMs that nothing else needs.
       tags:
       - images
   /operations/DeleteNamespace:
@@ -5446,6 +5567,27 @@ paths:
       summary: Replaces the permissions of a robot. Its secret keeps working.
       tags:
       - robots
+  /operations/EditWebhook:
+    post:
+      operationId: opEditWebhook
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/EditWebhook'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Changes a webhook. It keeps what the request leaves out, and the events that it has not delivered yet.
+      tags:
+      - webhooks
   /operations/EmptyTrash:
     post:
       operationId: opEmptyTrash

@@ -753,12 +753,13 @@ components:
     Doomed:
       description: A selected image.
       type: object
-      required: [digest, selected_tags, other_tags, other_tag_count, immutable_tags, indexes, runs]
+      required: [digest, selected_tags, other_tags, other_tag_count, tags_version, immutable_tags, indexes, runs]
       properties:
         digest: {type: string}
         selected_tags: {type: array, items: {type: string}}
         other_tags: {type: array, items: {type: string}, description: 'Some of the other tags that would also be deleted.'}
         other_tag_count: {type: integer}
+        tags_version: {type: string, description: 'Changes with the tags of the image. Pass it to the operation DeleteImage.'}
         immutable_tags: {type: array, items: {type: string}, description: 'Immutable tags. Neither these tags nor their image can be deleted.'}
         indexes: {type: array, items: {$ref: '#/components/schemas/Named'}, description: 'Indexes that reference the image and prevent its deletion.'}
         runs: {$ref: '#/components/schemas/Runs'}

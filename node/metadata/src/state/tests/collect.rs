@@ -602,8 +602,11 @@ fn a_deleted_manifest_comes_back_with_its_tags_within_the_grace() {
     scene.put(11, &[], &[], None, &["b"]);
     let repository = |view: &View| view.repository(&name(0).parse().expect("name")).expect("read").expect("one").id;
     let view = scene.view();
-    assert_eq!(view.deleted_manifests(repository(&view), None, 9).expect("read")[0].until, G);
-    assert_eq!(view.deleted_tags(repository(&view), None, 9).expect("read").len(), 3);
+    assert_eq!(
+        view.deleted_manifests(repository(&view), crate::query::TrashRows::All, None, 9).expect("read")[0].until,
+        G
+    );
+    assert_eq!(view.deleted_tags(repository(&view), crate::query::TrashRows::All, None, 9).expect("read").len(), 3);
     scene.wait(G - 1);
     scene.collect();
     let undeleted = |tags, more| Outcome::Undeleted(wire::Undeleted { tags, more });

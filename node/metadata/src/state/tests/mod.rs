@@ -8,6 +8,7 @@ mod pushes;
 mod replay;
 mod rules;
 mod space;
+mod spent_forms;
 mod token_keys;
 
 use super::invariants::violations;

@@ -2,6 +2,7 @@
 
 mod everywhere;
 mod parts;
+mod whole_images;
 
 use super::*;
 use crate::state::levels;
@@ -413,6 +414,7 @@ enum Action {
     Upload(u8, u8),
     MarkSuspect(u8),
     Delete(u8, u8),
+    DeleteImage(u8, u8),
     Undelete(u8, u8),
     DeleteRepository(u8),
     Collect,
@@ -429,8 +431,9 @@ fn action() -> impl Strategy<Value = Action> {
             .prop_map(|((repository, manifest), tag)| Action::Push { repository, manifest, tag }),
         1 => (0..2_u8, 1..8_u8).prop_map(|(repository, blob)| Action::Upload(repository, blob)),
         1 => (1..8_u8).prop_map(Action::MarkSuspect),
-        4 => image().prop_map(|(repository, manifest)| Action::Delete(repository, manifest)),
-        1 => image().prop_map(|(repository, manifest)| Action::Undelete(repository, manifest)),
+        3 => image().prop_map(|(repository, manifest)| Action::Delete(repository, manifest)),
+        3 => image().prop_map(|(repository, manifest)| Action::DeleteImage(repository, manifest)),
+        2 => image().prop_map(|(repository, manifest)| Action::Undelete(repository, manifest)),
         1 => (0..2_u8).prop_map(Action::DeleteRepository),
         1 => Just(Action::Collect),
         2 => image().prop_map(|(repository, manifest)| Action::Purge(repository, manifest)),
@@ -458,6 +461,10 @@ impl Registry {
             Action::Upload(repository, blob) => self.upload(repository, blob),
             Action::MarkSuspect(blob) => self.mark_suspect(blob),
             Action::Delete(repository, manifest) => self.delete(repository, manifest),
+            Action::DeleteImage(repository, manifest) => {
+                self.act(&Action::Upgrade);
+                self.delete_image(repository, manifest, None);
+            }
             Action::Undelete(repository, manifest) => _ = self.undelete(repository, manifest),
             Action::DeleteRepository(repository) => {
                 self.run(Command::TrashRepository(wire::TrashRepository { repository: name(repository), guard: None }));

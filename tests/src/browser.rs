@@ -32,6 +32,15 @@ pub enum Habit {
     Keyboard,
 }
 
+/// A `POST` request that the browser has sent.
+#[derive(Clone, Debug)]
+pub struct Post {
+    /// The full URL.
+    pub url: String,
+    /// The body, as it was sent.
+    pub body: String,
+}
+
 /// A running browser.
 pub struct Browser {
     /// Decides how [`Browser::press`] and [`Browser::fill`] work.
@@ -88,9 +97,24 @@ impl Browser {
         self.send("url", json!({"url": url})).await;
     }
 
+    /// Uses the browser's Reload button.
+    pub async fn reload(&self) {
+        self.send("refresh", json!({})).await;
+    }
+
+    /// Uses the browser's Back button.
+    pub async fn back(&self) {
+        self.send("back", json!({})).await;
+    }
+
     /// Runs the body of a function in the page, also if JavaScript is off. Waits if it returns a promise.
     pub async fn run(&self, script: &str) -> Value {
-        self.send("execute/sync", json!({"script": script, "args": []})).await
+        self.run_with(script, json!([])).await
+    }
+
+    /// Like [`Browser::run`], with a list of `arguments`. It can have elements that another script has returned.
+    pub async fn run_with(&self, script: &str, arguments: Value) -> Value {
+        self.send("execute/sync", json!({"script": script, "args": arguments})).await
     }
 
     /// Waits for a visible element with this text, and returns it.
@@ -121,8 +145,7 @@ impl Browser {
     async fn reach(&self, selector: &str, text: &str, key: &str) {
         let element = self.see(selector, text).await;
         if self.habit != Habit::Keyboard {
-            let id = element.as_object().and_then(|fields| fields.values().next()?.as_str()).unwrap_or_default();
-            return drop(self.send(&format!("element/{id}/click"), json!({})).await);
+            return self.click(&element).await;
         }
         for _ in 0..100 {
             if self.run("return document.activeElement").await == element {
@@ -131,6 +154,29 @@ impl Browser {
             self.keys(TAB).await;
         }
         panic!("the key Tab does not reach {selector} with {text:?}");
+    }
+
+    /// Clicks on an element that a script has returned.
+    pub async fn click(&self, element: &Value) {
+        let id = element.as_object().and_then(|fields| fields.values().next()?.as_str()).unwrap_or_default();
+        self.send(&format!("element/{id}/click"), json!({})).await;
+    }
+
+    /// Clicks twice on a slow network, so that the second click comes while the request of the first one is in flight.
+    pub async fn double_click(&self, element: &Value) {
+        let (down, up) = (json!({"type": "pointerDown", "button": 0}), json!({"type": "pointerUp", "button": 0}));
+        let point = json!({"type": "pointerMove", "origin": element, "x": 0, "y": 0, "duration": 0});
+        let actions = json!([point, down, up, {"type": "pause", "duration": 50}, down, up]);
+
+        self.run_with("arguments[0].scrollIntoView({block: 'center'})", json!([element])).await;
+        self.set_latency(300).await;
+        self.send("actions", json!({"actions": [{"type": "pointer", "id": "mouse", "actions": actions}]})).await;
+        self.set_latency(0).await;
+    }
+
+    async fn set_latency(&self, ms: u32) {
+        let conditions = json!({"offline": false, "latency": ms, "downloadThroughput": -1, "uploadThroughput": -1});
+        self.devtools("Network.emulateNetworkConditions", conditions).await;
     }
 
     /// Presses keys, one after the other.
@@ -178,9 +224,20 @@ impl Browser {
 
     /// Addresses of the HTTP requests since the last call.
     pub async fn requests(&self) -> Vec<String> {
-        let events = self.log("performance").await.into_iter().flat_map(|line| serde_json::from_str::<Value>(&line));
-        let urls = events.filter_map(|event| Some(event.pointer("/message/params/request/url")?.as_str()?.to_owned()));
+        let urls = self.sent().await.filter_map(|request| Some(request["url"].as_str()?.to_owned()));
         urls.filter(|url| url.starts_with("http")).collect()
+    }
+
+    /// The `POST` requests since the last call of this method or of [`Browser::requests`].
+    pub async fn posts(&self) -> Vec<Post> {
+        let posts = self.sent().await.filter(|request| request["method"] == "POST");
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        posts.map(|request| Post { url: text(&request["url"]), body: text(&request["postData"]) }).collect()
+    }
+
+    async fn sent(&self) -> impl Iterator<Item = Value> {
+        let events = self.log("performance").await.into_iter().flat_map(|line| serde_json::from_str::<Value>(&line));
+        events.filter_map(|mut event| Some(event.pointer_mut("/message/params/request")?.take()))
     }
 
     async fn log(&self, kind: &str) -> Vec<String> {

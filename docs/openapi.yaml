@@ -1437,7 +1437,7 @@ components:
       type: object
     DeleteImage:
       additionalProperties: false
-      description: Deletes a tag, or a manifest with its tags.
+      description: Deletes a tag, or an image with its tags and with the platforms, signatures and SBOMs that nothing else needs.
       properties:
         reference:
           description: A tag, or the digest of a manifest.
@@ -1445,6 +1445,11 @@ components:
         repository:
           description: Name of the repository.
           type: string
+        tags_version:
+          description: For an image, its `tags_version` from `/api/v1/deletion`. The request then fails if the image has other tags by now.
+          type:
+          - string
+          - 'null'
       required:
       - repository
       - reference
@@ -1490,6 +1495,11 @@ components:
       additionalProperties: false
       description: Moves a repository with all its content to the trash. A cached one is deleted for good.
       properties:
+        expected:
+          anyOf:
+          - $ref: '#/components/schemas/RepositoryContent'
+          - type: 'null'
+          description: The content that the caller has seen. If the repository has changed since, nothing is deleted.
         name:
           description: Name of the repository.
           type: string
@@ -1823,11 +1833,15 @@ components:
           items:
             type: string
           type: array
+        tags_version:
+          description: Changes with the tags of the image. Pass it to the operation DeleteImage.
+          type: string
       required:
       - digest
       - selected_tags
       - other_tags
       - other_tag_count
+      - tags_version
       - immutable_tags
       - indexes
       - runs
@@ -1863,6 +1877,54 @@ components:
           default: ''
           description: Its name, like `ci-pay` or `pay/ci`.
           type: string
+        replaces:
+          description: The permissions that the caller has read. If it has others by now, the request is refused with the difference.
+          items:
+            type: string
+          type:
+          - array
+          - 'null'
+      type: object
+    EditWebhook:
+      additionalProperties: false
+      description: Changes a webhook. It keeps what the request leaves out, and the events that it has not delivered yet.
+      properties:
+        authorization:
+          anyOf:
+          - $ref: '#/components/schemas/Password'
+          - type: 'null'
+          description: New value of the header `Authorization`; empty to remove it.
+        events:
+          description: All its events from now on; empty for all that its format has.
+          items:
+            type: string
+          type:
+          - array
+          - 'null'
+        format:
+          anyOf:
+          - $ref: '#/components/schemas/WebhookFormat'
+          - type: 'null'
+          description: New payload format.
+        name:
+          description: Name of the webhook.
+          type: string
+        namespace:
+          description: Name of the namespace.
+          type: string
+        replaces:
+          description: The `version` that the caller has read. If the webhook has changed since, the request is refused with the difference.
+          type:
+          - string
+          - 'null'
+        url:
+          anyOf:
+          - $ref: '#/components/schemas/Password'
+          - type: 'null'
+          description: New address of the receiver. For another host, a webhook with an `Authorization` header also needs `authorization`.
+      required:
+      - namespace
+      - name
       type: object
     EmptyTrash:
       additionalProperties: false
@@ -4940,6 +5002,28 @@ components:
       - pushed
       - pulled
       type: object
+    RepositoryContent:
+      additionalProperties: false
+      description: The figures of a repository that change when something is pushed to it, as `ListImages` returns them.
+      properties:
+        pushed:
+          $ref: '#/components/schemas/Time'
+          description: Time of its last push.
+        size:
+          description: Its size in bytes.
+          format: uint64
+          minimum: 0
+          type: integer
+        tags:
+          description: Number of its tags.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - tags
+      - size
+      - pushed
+      type: object
     ResetPassword:
       additionalProperties: false
       description: Gives a local user a new password, and ends their sessions.
@@ -5107,6 +5191,9 @@ components:
       additionalProperties: false
       description: Gives a robot a new secret.
       properties:
+        keep_previous:
+          description: Revokes the present secret, and leaves the previous one as it is. For a rotation whose result was lost.
+          type: boolean
         life:
           description: Life of the new secret; by default, that of the present one.
           type:
@@ -5420,6 +5507,13 @@ components:
       additionalProperties: false
       description: Pauses or resumes garbage collection.
       properties:
+        expected_since_wall:
+          description: '`since_wall` of the state that the caller has seen. If the mode was set again since, nothing changes.'
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
         mode:
           description: '`on`, `paused` or `verify`.'
           type: string
@@ -5528,6 +5622,12 @@ components:
           minimum: 0
           type:
           - integer
+          - 'null'
+        renamed_to:
+          default: null
+          description: Its new name, if it was renamed and pulls of this name are still forwarded.
+          type:
+          - string
           - 'null'
         suspension:
           description: If it is suspended, an explanation of that.
@@ -6150,6 +6250,11 @@ components:
         allow_blocked:
           description: Set the tag even if a trust rule would block its pulls.
           type: boolean
+        expected:
+          description: With `replace`, the digest that the caller has seen at the tag. If the tag points to a third image, nothing changes.
+          type:
+          - string
+          - 'null'
         from:
           description: The image, like `dev/api:v1` or `dev/api@sha256:…`.
           type: string
@@ -6705,7 +6810,7 @@ components:
       description: A webhook of a namespace.
       properties:
         added_by:
-          description: The user who has added it, or confirmed it last.
+          description: The user who last added it, confirmed it or changed its URL.
           type: string
         chat:
           description: True if it sends chat messages.
@@ -6726,6 +6831,10 @@ components:
           - type: 'null'
           default: null
           description: Set if it sends the events of Harbor.
+        has_authorization:
+          default: false
+          description: True if it sends an `Authorization` header.
+          type: boolean
         name:
           description: Name of the webhook.
           type: string
@@ -6741,6 +6850,10 @@ components:
           type:
           - string
           - 'null'
+        version:
+          default: ''
+          description: An opaque value that changes with its URL, its `Authorization` header, its format and its events.
+          type: string
       required:
       - name
       - origin
@@ -6749,6 +6862,21 @@ components:
       - events
       - deliveries
       type: object
+    WebhookFormat:
+      description: The payload formats of a webhook.
+      oneOf:
+      - const: events
+        description: Notifications in the format of registry:2.
+        type: string
+      - const: chat
+        description: Chat messages.
+        type: string
+      - const: harbor
+        description: Harbor's default format.
+        type: string
+      - const: cloudevents
+        description: Harbor's CloudEvents format.
+        type: string
     Why:
       description: |-
         Everything that keeps a digest or an object of the store. The lists have a maximum length; `more` is true if one is
@@ -7361,7 +7489,7 @@ paths:
           description: Success
         default:
           $ref: '#/components/responses/Errors'
-      summary: Deletes a tag, or a manifest with its tags.
+      summary: Deletes a tag, or an image with its tags and with the platforms, signatures and SBOMs that nothing else needs.
       tags:
       - images
   /operations/DeleteNamespace:
@@ -7518,6 +7646,28 @@ paths:
       summary: Replaces the permissions of a robot. Its secret keeps working.
       tags:
       - robots
+  /operations/EditWebhook:
+    post:
+      description: Needs the permission `own` for `namespace`.
+      operationId: opEditWebhook
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/EditWebhook'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Changes a webhook. It keeps what the request leaves out, and the events that it has not delivered yet.
+      tags:
+      - webhooks
   /operations/EmptyTrash:
     post:
       description: Needs a place in `admins` of the policy.

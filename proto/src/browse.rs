@@ -234,9 +234,12 @@ pub struct Trashed {
     pub digest: String,
     pub deleted: Stamp,
     pub until: Time,
-    /// The first of the tags that were deleted with an image. Only the page shows them.
+    /// The first of the tags that were deleted with an image and return with it. Only the page shows them.
     #[serde(skip)]
     pub image_tags: Vec<String>,
+    /// Those that do not return, because they exist again.
+    #[serde(skip)]
+    pub reused_tags: Vec<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

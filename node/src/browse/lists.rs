@@ -201,7 +201,10 @@ impl Browser {
             let mut items = deleted(view, found.id, rows, &selection.cursor, names.len())?;
             for image in items.iter_mut().filter(|item| item.tag.is_none()) {
                 let Ok(digest) = image.digest.parse() else { continue };
-                image.image_tags = view.tags_deleted_with(found.id, &digest, NAMED_MAX)?;
+                for tag in view.tags_deleted_with(found.id, &digest, NAMED_MAX)? {
+                    let present = tag.parse().ok().map(|tag| view.tag(found.id, &tag)).transpose()?.flatten();
+                    if present.is_some() { &mut image.reused_tags } else { &mut image.image_tags }.push(tag);
+                }
             }
             Ok(Trash { repository: describe(view, &name, found)?, items, next, place })
         })
@@ -266,7 +269,7 @@ fn deleted(view: &View, id: RepositoryId, rows: TrashRows, after: &[u8], limit: 
     fn item<T>(view: &View, tag: Option<String>, deleted: Deleted<T>, mono: u64) -> Trashed {
         let until = Time(clock::wall_ms().saturating_add(deleted.until.saturating_sub(mono)));
         let (digest, deleted) = (deleted.digest.to_string(), view.stamp(deleted.at_wall, deleted.by));
-        Trashed { tag, digest, deleted, until, image_tags: Vec::new() }
+        Trashed { tag, digest, deleted, until, image_tags: Vec::new(), reused_tags: Vec::new() }
     }
     let (mono, last) = (view.mono()?, String::from_utf8_lossy(after));
     let digest = last.parse::<Digest>().ok();

@@ -246,7 +246,7 @@ impl Manifest {
         };
         let has_title = |layer: &Descriptor| layer.annotations.as_ref().is_some_and(|about| about.title.is_some());
         match self.kind {
-            Kind::Image => Client::Docker,
+            Kind::Image | Kind::Index => Client::Docker,
             Kind::Chart => Client::Helm,
             _ if has_type("vnd.ollama.") => Client::Ollama,
             _ if has_type("vnd.docker.ai.") => Client::DockerModel,

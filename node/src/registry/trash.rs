@@ -88,7 +88,7 @@ impl Registry {
         let has_level = view.cluster()?.feature_level >= WHOLE_IMAGES_LEVEL;
         match view.tags_version(id, &digest)? {
             // A list may name the platforms after their index.
-            None if view.is_deleted_part(id, &digest)? => return Ok(Vec::new()),
+            None if view.is_deleted_platform(id, &digest)? => return Ok(Vec::new()),
             Some(now) if tags_version.is_some_and(|shown| shown != now) => return Err(other_tags()),
             _ => drop(view),
         }

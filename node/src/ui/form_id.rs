@@ -19,9 +19,9 @@ pub(crate) fn already_sent(frame: &Frame) -> Markup {
     let content = html! {
         div.card.question {
             h1 { (TITLE) }
-            p { "Your browser sent the same form again, and nothing was changed this time. Go back to the page to check the result." }
+            p { "Nothing was changed this time. The first request may or may not have succeeded, so go back to the page and check." }
             p.soft {
-                "A new password or secret is shown only once. If you did not see it, create another one: reset the password, "
+                "If it created a password or secret that you did not see, create another one: reset the password, "
                 "rotate the secret, or revoke the login and create a new one."
             }
             p { a href=(frame.path(&frame.here)) { "Back to the page" } }

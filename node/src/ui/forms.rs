@@ -76,7 +76,13 @@ pub(crate) fn deletion(frame: &Frame, repository: &str, deletion: &Deletion, is_
             (form_id::field())
             h1 { (title) }
             @if is_repeated {
-                p.note.warn role="alert" { "Not deleted yet: the tags changed after you were asked. Check the tags below." }
+                p.note.warn role="alert" {
+                    "Not deleted yet: tags were added or moved after you were asked."
+                    @for image in &deletion.images {
+                        " The image " (short(&image.digest)) " now has "
+                        @if image.other_tags.is_empty() { "no tag" } @else { (count(image.other_tag_count, "tag")) } "."
+                    }
+                }
             }
             @if let [image] = deletion.images.as_slice() { p.soft { "Image " code { (short(&image.digest)) } } }
             @for image in deletion.images.iter().filter(|image| !image.runs.is_empty()) {
@@ -131,8 +137,8 @@ pub(crate) fn deletion(frame: &Frame, repository: &str, deletion: &Deletion, is_
     frame.page(&title, &content)
 }
 
-/// Says that `what` is in the trash, with a button that sends the `reference` to the page `action`.
-pub(crate) fn in_trash(frame: &Frame, what: &str, action: &str, reference: Option<&str>) -> Markup {
+/// Says that `what` is in the trash, with a button that sends the `reference` to the page `action`, and a link to `back`.
+pub(crate) fn in_trash(frame: &Frame, what: &str, action: &str, reference: Option<&str>, back: &str) -> Markup {
     let title = format!("{what} was deleted");
     let content = html! {
         form.card.question method="post" action=(frame.path(action)) {
@@ -140,7 +146,7 @@ pub(crate) fn in_trash(frame: &Frame, what: &str, action: &str, reference: Optio
             h1 { (title) }
             p { "It is still in the trash, so you can restore it." }
             @if let Some(reference) = reference { input type="hidden" name="reference" value=(reference); }
-            div.buttons { button.btn.main { "Restore" } }
+            div.buttons { a.btn href=(frame.path(back)) { "Cancel" } button.btn.main { "Restore" } }
         }
     };
     frame.page(&title, &content)

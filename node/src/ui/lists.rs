@@ -360,7 +360,7 @@ pub(crate) fn trash(frame: &Frame, selection: &Selection, list: &Trash) -> Marku
             p.text { "No deleted tags or images to restore." }
         } @else {
             div.bar {
-                p.soft { "An image returns with its platforms, signatures and SBOMs. A tag returns with its image." }
+                p.soft { "An image returns with its platforms and signatures." }
                 @if frame.deletes { button.btn form="rows" { "Restore selected" } }
             }
             form id="rows" method="post" action=(frame.path(&format!("-/undelete/{name}"))) {
@@ -368,7 +368,7 @@ pub(crate) fn trash(frame: &Frame, selection: &Selection, list: &Trash) -> Marku
                 table {
                     thead { tr {
                         @if frame.deletes { (select_all()) }
-                        th scope="col" { "Tag or image" } th scope="col" { "Deleted" }
+                        th scope="col" { "Tag or image" }
                         @if frame.deletes { th.tight scope="col" { span.away { "Action" } } }
                     } }
                     tbody { @for item in &list.items { (deleted_row(frame, item)) } }
@@ -387,13 +387,12 @@ fn deleted_row(frame: &Frame, item: &Trashed) -> Markup {
             @if frame.deletes {
                 td { input type="checkbox" name="reference" value=(reference) aria-label={ "Select " (label) }; }
             }
-            td.name {
+            td {
                 @if let Some(tag) = &item.tag { "Tag " b { (tag) } } @else { "Image " b { (item.image_tags.iter().take(TAGS_MAX).cloned().collect::<Vec<_>>().join(", ")) } }
                 @if item.image_tags.len() > TAGS_MAX { " and more tags" }
-                small { code { (short(&item.digest)) } }
-            }
-            td {
-                "deleted by " (by(&item.deleted)) ", " (ago(item.deleted.at))
+                " " code.soft { (short(&item.digest)) }
+                @if !item.reused_tags.is_empty() { small { "returns without these tags, which are in use again: " (item.reused_tags.join(", ")) } }
+                small { "deleted by " (by(&item.deleted)) ", " (ago(item.deleted.at)) }
                 small { "restorable for at least " (until(item.until)) }
             }
             @if frame.deletes {

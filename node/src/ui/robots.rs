@@ -102,20 +102,31 @@ pub(super) fn row(frame: &Frame, robot: &Robot, namespace: Option<&str>) -> Mark
     } }
 }
 
-/// Asks how long the present secret is to work.
+/// The answer to [`rotation`] that replaces only the newest secret.
+pub(crate) const KEEP_PREVIOUS: &str = "keep-previous";
+
+/// Asks how long the present secret is to work. While an earlier one still works, clients may use either, so no answer is preselected.
 pub(crate) fn rotation(frame: &Frame, robot: &Robot) -> Markup {
     let name = &robot.full_name();
     let choices = html! {
         input type="hidden" name="replaces" value=(robot.secret_id);
+        @let has_previous = robot.former_expires.is_some();
+        @if let Some(end) = robot.former_expires {
+            label.choice {
+                input type="radio" name="overlap" value=(KEEP_PREVIOUS) required;
+                span { "Revoke the current secret, and keep the previous one" }
+                small { "Use this if you did not see the result of the last rotation. The previous secret expires in " (until(end)) "." }
+            }
+        }
         label.choice {
-            input type="radio" name="overlap" value=(OVERLAP) checked;
+            input type="radio" name="overlap" value=(OVERLAP) checked[!has_previous];
             span { "Keep the current secret valid for one more day" }
-            small { "Gives you time to update all clients." }
+            small { "Gives you time to update all clients." @if has_previous { " Revokes the previous secret immediately." } }
         }
         label.choice {
             input type="radio" name="overlap" value="0";
             span { "Revoke the current secret immediately" }
-            small { "Use this if the secret has leaked." }
+            small { "Use this if the secret has leaked." @if has_previous { " Also revokes the previous secret." } }
         }
     };
     question(frame, &format!("Rotate the secret for {name}?"), ("rotate", "Rotate secret"), name, &choices)

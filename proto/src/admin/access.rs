@@ -205,6 +205,9 @@ pub struct RotateRobot {
     /// revoke the secret that is still in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<String>,
+    /// Revokes the present secret, and leaves the previous one as it is. For a rotation whose result was lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_previous: bool,
 }
 
 /// Deletes a robot.

@@ -72,6 +72,10 @@ async fn a_draft_of_the_policy_never_undoes_the_revocation_of_a_colleague() {
     let conflict = text(send("plan", "1", &original.replace("[push]", "[push, delete]")).await, 412);
     assert!(conflict.contains("changes the same lines") && conflict.contains("[push, delete]"), "{conflict}");
 
+    // The browser's own Back restores the text in a page that has the new version.
+    let restored = text(send("plan", "2", &format!("version: 1\n{original}auditors: [kim]\n")).await, 200);
+    assert!(!hidden(&restored, "text").contains("eve") && hidden(&restored, "text").contains("kim"), "{restored}");
+
     // Preview, Back, Preview, Apply.
     let draft = format!("{original}auditors: [kim]\n");
     send("apply", "1", &draft).await.expect(412).unwrap();

@@ -45,6 +45,9 @@ pub(crate) enum Robot {
         /// How long the old secret remains valid; use 0 if it has leaked
         #[arg(long, default_value = OVERLAP, value_name = "TIME")]
         overlap: String,
+        /// Revoke the current secret and keep the previous one, if the result of the last rotation was lost
+        #[arg(long, conflicts_with = "overlap")]
+        keep_previous: bool,
         /// The new secret expires in this time, or `never` [default: the lifetime of the current secret]
         #[arg(long, value_name = "TIME")]
         life: Option<String>,
@@ -76,8 +79,10 @@ pub(crate) async fn run(node: &Node, command: Robot) -> anyhow::Result<()> {
             warn_of_patterns(&asked, &allow).await;
             Ok(())
         }
-        Robot::Rotate { name, overlap, life } => node.show(
-            &asked.ask(RotateRobot { name: plain(&name), overlap: Some(overlap), life, replaces: None }).await?,
+        Robot::Rotate { name, overlap, keep_previous, life } => node.show(
+            &asked
+                .ask(RotateRobot { name: plain(&name), overlap: Some(overlap), keep_previous, life, replaces: None })
+                .await?,
             credentials,
         ),
         Robot::List => {

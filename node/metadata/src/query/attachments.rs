@@ -24,10 +24,10 @@ fn is_rule(actor: Option<&wire::Actor>) -> bool {
     actor.is_some_and(|actor| actor.name.starts_with("replication:"))
 }
 
-/// True if an attachment was still in the repository when its image was deleted. One that went before was withdrawn.
+/// True if an attachment went to the trash with its image or later. One that was deleted earlier has been withdrawn.
 fn follows(attachment: &wire::Trashed, image: &wire::Trashed) -> bool {
     let by = attachment.by.as_ref();
-    let is_collected = by.is_none_or(|by| by.kind() == wire::ActorKind::Collection);
+    let is_collected = by.is_some_and(|by| by.kind() == wire::ActorKind::Collection);
     // A mirror removes the parts right after their image, often at the same recorded time.
     let is_mirrored = is_rule(by) && attachment.at_wall == image.at_wall;
     attachment.is_part || is_collected || is_mirrored || attachment.at_wall > image.at_wall
@@ -51,7 +51,6 @@ impl View {
     /// The platforms and attachments of a deleted image that went to the trash separately, and theirs in turn. Each comes after its
     /// own parts, so they can be restored in this order. Those that went with it (`state::parts`) return by themselves.
     pub fn parts_in_trash(&self, repository: RepositoryId, image: &Digest) -> Result<Vec<Digest>, Error> {
-        let Some(deleted) = self.trash_record(repository, image)? else { return Ok(Vec::new()) };
         let trash = TrashUses::open(self.tables(), &self.cluster()?, repository.as_bytes())?;
 
         let mut parts = Vec::new();
@@ -62,18 +61,19 @@ impl View {
                 parts.push(digest);
             } else if seen.insert(digest) {
                 let Some(record) = self.trash_record(repository, &digest)? else { continue };
-                if digest != *image && self.manifest(repository, &digest)?.is_some() {
+                // It has been pushed again, so its record says nothing about the parts that it has now.
+                if self.manifest(repository, &digest)?.is_some() {
                     continue;
                 }
                 open.extend((digest != *image && !record.is_part).then_some((digest, true)));
 
-                let children = record.manifest.unwrap_or_default().children;
+                let children = record.manifest.clone().unwrap_or_default().children;
                 let mut optional = trash.of(self.tables(), &digest.to_bytes(), TrashUse::Subject, usize::MAX)?;
                 let mut required = self.deleted_signatures(repository, &digest)?;
                 if record.sparse { &mut optional } else { &mut required }.extend(children);
                 open.extend(required.iter().filter_map(|part| Some((Digest::from_bytes(part)?, false))));
                 for part in optional.iter().filter_map(|part| Digest::from_bytes(part)) {
-                    let has_followed = self.trash_record(repository, &part)?.is_some_and(|it| follows(&it, &deleted));
+                    let has_followed = self.trash_record(repository, &part)?.is_some_and(|it| follows(&it, &record));
                     open.extend(has_followed.then_some((part, false)));
                 }
             }
@@ -101,9 +101,12 @@ impl View {
         Ok(self.trash_record(repository, digest)?.is_some())
     }
 
-    /// True if the manifest is in the trash as a part of a deleted image.
-    pub fn is_deleted_part(&self, repository: RepositoryId, digest: &Digest) -> Result<bool, Error> {
-        Ok(self.trash_record(repository, digest)?.is_some_and(|record| record.is_part))
+    /// True if the manifest went to the trash as a platform of an index.
+    pub fn is_deleted_platform(&self, repository: RepositoryId, digest: &Digest) -> Result<bool, Error> {
+        let Some(record) = self.trash_record(repository, digest)? else { return Ok(false) };
+        let indexes =
+            TrashUses::indexed(repository.as_bytes()).of(self.tables(), &digest.to_bytes(), TrashUse::Child, 1)?;
+        Ok(record.is_part && !indexes.is_empty() && record.manifest.is_some_and(|it| it.subject.is_none()))
     }
 
     /// A short text that changes when the manifest gains or loses a tag. `None` if the repository does not have the manifest.

@@ -57,10 +57,14 @@ impl View {
         Ok(deleted)
     }
 
-    /// True if a deleted manifest took no tag with it, but a tag in the trash points to it.
+    /// True if a deleted manifest took no tag with it, but the entry of a tag would restore it.
     fn returns_with_a_tag(&self, repository: RepositoryId, trash: &TrashUses, digest: &Digest) -> Result<bool, Error> {
-        let has_tag = !trash.of(self.tables(), &digest.to_bytes(), TrashUse::Tag, 1)?.is_empty();
-        Ok(has_tag && self.tags_deleted_with(repository, digest, 1)?.is_empty())
+        let Some(tag) = trash.of(self.tables(), &digest.to_bytes(), TrashUse::Tag, 1)?.pop() else { return Ok(false) };
+        let deleted: Option<wire::TrashedTag> = get(self.tables(), &key(Table::TrashTag, &[&repository.0, &tag]))?;
+        let is_free = self.tables().get(&key(Table::Tag, &[&repository.0, &tag]))?.is_none();
+        Ok(is_free
+            && deleted.is_some_and(|it| !it.with_subject)
+            && self.tags_deleted_with(repository, digest, 1)?.is_empty())
     }
 
     /// At most `limit` of the tags that went to the trash with a manifest.

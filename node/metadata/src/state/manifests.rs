@@ -99,10 +99,8 @@ impl Machine<'_> {
         self.put_repository(&repository)?;
         self.add_push_events(&repository, digest, &manifest, &command.tags)?;
         if created && !cached {
-            match self.tables.get(&key(Table::Trash, &[&repository.id, digest]))? {
-                Some(_) => self.restore_attachments(&mut repository, vec![digest.clone()])?,
-                None => self.restore_signatures(&mut repository, digest)?,
-            }
+            self.restore_attachments_after_push(&mut repository, command)?;
+            self.restore_signatures(&mut repository, digest)?;
         }
         Ok(Outcome::ManifestPut(wire::ManifestPut { digest: digest.clone(), created }))
     }

@@ -28,7 +28,7 @@ const REFERENCES_MAX: usize = 3_000;
 /// A part in the trash.
 pub(super) struct DeletedPart {
     digest: Bytes,
-    pub(super) manifest: wire::Manifest,
+    manifest: wire::Manifest,
     until_mono: u64,
 }
 
@@ -151,46 +151,70 @@ impl Machine<'_> {
         Ok(Ok(platforms))
     }
 
-    /// Takes parts out of the trash, in this order. Returns their digests.
-    pub(super) fn restore_parts(
-        &mut self,
-        repository: &mut wire::Repository,
-        parts: Vec<DeletedPart>,
-    ) -> Result<Vec<Bytes>, TablesError> {
-        let id = repository.id.clone();
-        let mut restored = Vec::new();
-        for DeletedPart { digest, mut manifest, until_mono } in parts {
-            self.recreate(repository, &digest, &manifest)?;
-            self.settle(&id, &digest, &mut manifest)?;
-            self.put(&key(Table::Manifest, &[&id, &digest]), &manifest)?;
-            self.put_repository(repository)?;
-            self.forget_manifest(&id, &digest, until_mono)?;
-            restored.push(digest);
-        }
-        Ok(restored)
-    }
-
-    /// Restores the signatures and SBOMs of manifests that are back in the repository, with their tags. One whose content is gone
-    /// stays in the trash.
-    pub(super) fn restore_attachments(
-        &mut self,
-        repository: &mut wire::Repository,
-        mut open: Vec<Bytes>,
-    ) -> Result<(), TablesError> {
-        let id = repository.id.clone();
+    /// The signatures and SBOMs that return with an image and its `platforms`, each after the manifests that it lists. One whose
+    /// content is gone is left out.
+    pub(super) fn attachments_to_restore(
+        &self,
+        repository: &wire::Repository,
+        image: &Bytes,
+        platforms: &[DeletedPart],
+    ) -> Result<Vec<DeletedPart>, TablesError> {
+        let id = &repository.id;
+        let mut attachments = Vec::new();
+        let mut open = Vec::from_iter(platforms.iter().map(|it| &it.digest).chain([image]).cloned());
+        let mut found = BTreeSet::from_iter(open.clone());
         while let Some(subject) = open.pop() {
-            // Parts exist only since the index does, so it has them all.
-            let mut attached = TrashUses::indexed(&id).of(&*self.tables, &subject, TrashUse::Subject, PARTS_MAX)?;
+            // Parts exist only since the index of the trash does, so it has them all.
+            let mut attached = TrashUses::indexed(id).of(&*self.tables, &subject, TrashUse::Subject, PARTS_MAX)?;
             attached.extend(self.deleted_signature_tags(repository, &subject)?.into_iter().map(|(_, tag)| tag.digest));
 
             for digest in attached {
-                let Some(attachment) = self.deleted_part(&id, digest)? else { continue };
-                let Ok(mut parts) = self.platforms_to_restore(&id, &attachment.digest)? else { continue };
-                parts.push(attachment);
-                open.extend(self.restore_parts(repository, parts)?);
+                let Some(attachment) = self.deleted_part(id, digest)? else { continue };
+                let Ok(listed) = self.platforms_to_restore(id, &attachment.digest)? else { continue };
+                for part in listed.into_iter().chain([attachment]).filter(|part| found.insert(part.digest.clone())) {
+                    open.push(part.digest.clone());
+                    attachments.push(part);
+                }
             }
-            self.restore_signatures(repository, &subject)?;
         }
-        Ok(())
+        Ok(attachments)
     }
+
+    /// Takes parts out of the trash in this order, and then the tags of their own signatures.
+    pub(super) fn restore_parts(
+        &mut self,
+        repository: &mut wire::Repository,
+        parts: &[DeletedPart],
+    ) -> Result<(), TablesError> {
+        let id = repository.id.clone();
+        for DeletedPart { digest, manifest, until_mono } in parts {
+            let mut manifest = manifest.clone();
+            self.recreate(repository, digest, &manifest)?;
+            self.settle(&id, digest, &mut manifest)?;
+            self.put(&key(Table::Manifest, &[&id, digest]), &manifest)?;
+            self.put_repository(repository)?;
+            self.forget_manifest(&id, digest, *until_mono)?;
+        }
+        parts.iter().try_for_each(|part| self.restore_signatures(repository, &part.digest))
+    }
+
+    /// Restores the attachments of a deleted image that has been pushed again, if they fit into the quotas.
+    pub(super) fn restore_attachments_after_push(
+        &mut self,
+        repository: &mut wire::Repository,
+        push: &wire::PutManifest,
+    ) -> Result<(), TablesError> {
+        if self.tables.get(&key(Table::Trash, &[&repository.id, &push.digest]))?.is_none() {
+            return Ok(());
+        }
+        let attachments = self.attachments_to_restore(repository, &push.digest, &[])?;
+        match self.check_room(push.guard.as_ref(), &repository.id, &blobs_of(&attachments), &[], 0)? {
+            Some(_) => Ok(()),
+            None => self.restore_parts(repository, &attachments),
+        }
+    }
+}
+
+pub(super) fn blobs_of(parts: &[DeletedPart]) -> Vec<Bytes> {
+    parts.iter().flat_map(|part| part.manifest.blobs.clone()).collect()
 }

@@ -7,6 +7,7 @@ use super::keys::{Table, key, queued, split_queued};
 use super::levels;
 use super::manifests::MANIFEST_UNKNOWN;
 use super::mutant::Mutant;
+use super::parts::blobs_of;
 use super::records::{damaged, scan};
 use super::retention::run_entry;
 use super::tables::TablesError;
@@ -107,21 +108,20 @@ impl Machine<'_> {
         };
         let live = self.manifest(&id, digest)?;
         let created = live.is_none();
-        let mut returned = vec![command.digest.clone()];
         let mut manifest = match live {
             Some(live) => live,
             None => {
                 let kept = trashed.manifest.unwrap_or_default();
-                let platforms = match self.platforms_to_restore(&id, digest)? {
+                let mut parts = match self.platforms_to_restore(&id, digest)? {
                     Ok(platforms) => platforms,
                     Err(rejected) => return Ok(Outcome::ManifestRejected(rejected)),
                 };
-                let manifests = platforms.iter().map(|platform| &platform.manifest).chain([&kept]);
-                let blobs = Vec::from_iter(manifests.flat_map(|manifest| manifest.blobs.clone()));
+                parts.extend(self.attachments_to_restore(&repository, &command.digest, &parts)?);
+                let blobs = [blobs_of(&parts), kept.blobs.clone()].concat();
                 if let Some(refusal) = self.check_room(command.guard.as_ref(), &id, &blobs, &kept.children, 0)? {
                     return Ok(refusal);
                 }
-                returned.extend(self.restore_parts(&mut repository, platforms)?);
+                self.restore_parts(&mut repository, &parts)?;
                 self.recreate(&mut repository, digest, &kept)?;
                 kept
             }
@@ -141,7 +141,7 @@ impl Machine<'_> {
         self.put(&key(Table::Manifest, &[&id, digest]), &manifest)?;
         self.put_repository(&repository)?;
         if created {
-            self.restore_attachments(&mut repository, returned)?;
+            self.restore_signatures(&mut repository, digest)?;
         }
         Ok(Outcome::Undeleted(wire::Undeleted { tags, more }))
     }

@@ -68,7 +68,7 @@ pub(crate) struct TrashUses {
 
 impl TrashUses {
     /// Uses the stored index alone, so it may miss what was deleted before the upgrade.
-    pub(super) fn indexed(id: &[u8]) -> Self {
+    pub(crate) fn indexed(id: &[u8]) -> Self {
         Self { id: Bytes::copy_from_slice(id), in_memory: None }
     }
 

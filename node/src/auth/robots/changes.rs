@@ -176,7 +176,8 @@ impl Robots {
         Ok(describe(&name, seen.has_namesake(&name), robot, mono))
     }
 
-    /// Gives a robot a new secret. The present one works for a while; one from before that ends at once.
+    /// Gives a robot a new secret. The present one works for a while; one from before that ends at once. With
+    /// `keep_previous`, it is the other way round.
     pub(crate) async fn rotate(&self, manager: &Manager, asked: RotateRobot) -> Result<Credentials, Error> {
         let view = self.view_for_change(manager).await?;
         let seen = Seen::read(&view, manager)?;
@@ -284,7 +285,8 @@ impl Robots {
             secret
         };
         let life_ms = self.choose_life(asked.life.as_deref(), record.life_ms)?;
-        Ok(wire::Robot { former: record.secret.clone().map(end), life_ms, ..record })
+        let former = if asked.keep_previous { record.former.clone() } else { record.secret.clone().map(end) };
+        Ok(wire::Robot { former, life_ms, ..record })
     }
 
     async fn give_secret(

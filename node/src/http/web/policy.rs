@@ -19,6 +19,11 @@ fn without_version(text: &str) -> String {
     text.trim_end().lines().filter(|line| !line.starts_with("version:")).flat_map(|line| [line, "\n"]).collect()
 }
 
+/// The version that the text of a policy says it was made from.
+fn version_of(text: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix("version:")?.split_whitespace().next()?.parse().ok())
+}
+
 /// Replaces the line `version` of a policy, because a plan refuses an outdated one.
 fn based_on(text: &str, version: u64) -> String {
     format!("version: {version}\n{}", without_version(text))
@@ -53,7 +58,8 @@ impl Page<'_> {
         let text = self.form.get("text").unwrap_or_default().replace("\r\n", "\n");
         let mut draft = Draft {
             text: text.clone(),
-            replaces: self.number("version")?,
+            // After Back, a browser puts the old draft into a new page.
+            replaces: self.number("version")?.min(version_of(&text).unwrap_or(u64::MAX)),
             copy_of: None,
             mistakes: Vec::new(),
             managed_in: None,

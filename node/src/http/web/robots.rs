@@ -110,8 +110,10 @@ impl Call<'_> {
                 return Ok(html(StatusCode::OK, robots::rotation(frame, &robot)));
             }
             RobotAction::Rotate => {
+                let overlap = field("overlap").filter(|choice| choice != crate::ui::robots::KEEP_PREVIOUS);
+                let keep_previous = overlap.is_none();
                 let request =
-                    RotateRobot { name, overlap: field("overlap"), life: field("life"), replaces: field("replaces") };
+                    RotateRobot { name, overlap, keep_previous, life: field("life"), replaces: field("replaces") };
                 Some(RobotChange::Rotate(request))
             }
         };

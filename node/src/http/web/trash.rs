@@ -25,7 +25,7 @@ impl Call<'_> {
         form: Query<'_>,
         frame: &Frame,
     ) -> Result<Response<Body>, Error> {
-        // The button of a row overrides the selection.
+        // The references are in the field of a row's button, in the field that the question's answer names, or in the checkboxes.
         let field = form.get("only").map(|_| "only".to_owned()).or(form.get("what"));
         let references = form.all(field.as_deref().unwrap_or("reference")).collect();
         let deletes_images = field.as_deref() == Some("image");
@@ -68,6 +68,7 @@ impl Call<'_> {
                     &format!("The repository {name}"),
                     &format!("-/undelete-repository/{name}"),
                     None,
+                    "",
                 )
             }
             Error::Registry(registry::Error::ManifestUnknown(reference)) => {
@@ -79,7 +80,7 @@ impl Call<'_> {
                     }
                     Reference::Digest(digest) => (format!("This image of {name}"), digest.to_string()),
                 };
-                forms::in_trash(frame, &what, &format!("-/undelete/{name}"), Some(&selected))
+                forms::in_trash(frame, &what, &format!("-/undelete/{name}"), Some(&selected), name.as_str())
             }
             _ => return None,
         };

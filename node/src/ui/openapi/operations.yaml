@@ -3799,6 +3799,9 @@ components:
       additionalProperties: false
       description: Gives a robot a new secret.
       properties:
+        keep_previous:
+          description: Revokes the present secret, and leaves the previous one as it is. For a rotation whose result was lost.
+          type: boolean
         life:
           description: Life of the new secret; by default, that of the present one.
           type:

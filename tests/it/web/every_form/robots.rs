@@ -61,6 +61,11 @@ pub(super) async fn rotate(ui: &Ui<'_>, registry: &Registry) {
     let second = ask("1d").await.submit_for_secret().await;
     assert!(registry.accepts(NAME, in_use).await && registry.accepts(NAME, &second).await);
 
+    let lost = second;
+    let second = ask("keep-previous").await.submit_for_secret().await;
+    assert!(registry.accepts(NAME, in_use).await && registry.accepts(NAME, &second).await);
+    assert!(!registry.accepts(NAME, &lost).await);
+
     let third = ask("0").await.submit_for_secret().await;
     assert!(!registry.accepts(NAME, &second).await && registry.accepts(NAME, &third).await);
 }

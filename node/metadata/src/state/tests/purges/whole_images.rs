@@ -12,6 +12,13 @@ impl Registry {
         self.run(Command::DeleteImage(delete))
     }
 
+    /// Runs collection for much longer than its grace period.
+    fn collect_all(&mut self) {
+        let delays = wire::GcDelays { grace_ms: 60_000, promise_ms: 1_000, ..flotilla_proto::metadata::GC_DELAYS };
+        self.run(Command::ConfigureGc(wire::ConfigureGc { delays: Some(delays) }));
+        (0..4).for_each(|_| self.act(&Action::Collect));
+    }
+
     fn id(&self) -> RepositoryId {
         self.view().repository(&name(0).parse().unwrap()).unwrap().unwrap().id
     }
@@ -31,6 +38,7 @@ impl Registry {
 fn an_image_goes_and_returns_with_its_platforms_and_attachments() {
     let mut registry = with_signed_index();
     registry.push(0, 105, &[32], Some(100), "");
+    registry.collect_all();
     let bytes = registry.view().usage(&name(0)).unwrap().bytes;
 
     registry.delete_image(0, 102, None);
@@ -42,7 +50,7 @@ fn an_image_goes_and_returns_with_its_platforms_and_attachments() {
     assert_eq!([Table::Tag, Table::Trash, Table::TrashTag].map(|table| registry.count(table)), [2, 0, 0]);
     assert_eq!(registry.view().usage(&name(0)).unwrap().bytes, bytes);
 
-    (0..3).for_each(|_| registry.act(&Action::Collect));
+    registry.collect_all();
     assert_eq!(registry.pullable().len(), 6);
 }
 
@@ -104,11 +112,11 @@ fn an_image_stays_if_it_has_gained_a_tag_since_it_was_shown() {
 }
 
 #[test]
-fn an_image_that_does_not_fit_restores_none_of_its_platforms() {
+fn an_image_that_does_not_fit_restores_none_of_its_parts() {
     let mut registry = with_signed_index();
     registry.delete_image(0, 102, None);
-    // Each platform would fit alone.
-    let guard = wire::Guard { quotas: vec![wire::Quota { namespace: name(0), bytes: 6 }], ..Default::default() };
+    // The platforms would fit, but not the attachments as well.
+    let guard = wire::Guard { quotas: vec![wire::Quota { namespace: name(0), bytes: 30 }], ..Default::default() };
     let undelete = wire::UndeleteManifest { repository: name(0), digest: stored(102), tags_max: 9, guard: Some(guard) };
     assert!(matches!(registry.run(Command::UndeleteManifest(undelete)), Outcome::Forbidden(_)));
     assert_eq!(registry.pullable(), [0; 0]);
@@ -117,7 +125,35 @@ fn an_image_that_does_not_fit_restores_none_of_its_platforms() {
 #[test]
 fn collection_frees_all_of_a_deleted_image() {
     let mut registry = with_signed_index();
+    registry.collect_all();
     registry.delete_image(0, 102, None);
-    (0..60).for_each(|_| registry.act(&Action::Collect));
+    registry.collect_all();
     assert_eq!([Table::Manifest, Table::Trash, Table::Link].map(|table| registry.count(table)), [0; 3]);
+}
+
+#[test]
+fn a_withdrawn_signature_returns_neither_with_a_shared_platform_nor_with_an_image_that_was_pushed_again() {
+    let mut registry = with_signed_index();
+    registry.push(0, 105, &[32], Some(101), "");
+    registry.push(0, 106, &[101], None, "v2");
+    [102, 105, 106].into_iter().for_each(|manifest| _ = registry.delete_image(0, manifest, None));
+    assert_eq!(registry.view().parts_in_trash(registry.id(), &digest(102)).unwrap(), []);
+
+    registry.push(0, 100, &[1, 2], None, "");
+    registry.push(0, 101, &[1, 4], None, "");
+    registry.push(0, 102, &[100, 101], None, "v3");
+    registry.delete_image(0, 103, None);
+    assert_eq!(registry.view().parts_in_trash(registry.id(), &digest(102)).unwrap(), []);
+}
+
+#[test]
+fn an_image_has_its_own_row_once_its_deleted_tag_is_in_use_again() {
+    let mut registry = with_signed_index();
+    let untag = wire::DeleteTag { repository: name(0), tag: "v1".to_owned(), ..Default::default() };
+    registry.run(Command::DeleteTag(untag));
+    registry.delete_image(0, 102, None);
+    assert_eq!(registry.rows(), 1);
+
+    registry.push(0, 105, &[32], None, "v1");
+    assert_eq!(registry.rows(), 2);
 }

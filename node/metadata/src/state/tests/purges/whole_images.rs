@@ -13,7 +13,7 @@ impl Registry {
     }
 
     /// Runs collection for much longer than its grace period.
-    fn collect_all(&mut self) {
+    fn outlast_grace(&mut self) {
         let delays = wire::GcDelays { grace_ms: 60_000, promise_ms: 1_000, ..flotilla_proto::metadata::GC_DELAYS };
         self.run(Command::ConfigureGc(wire::ConfigureGc { delays: Some(delays) }));
         (0..4).for_each(|_| self.act(&Action::Collect));
@@ -38,7 +38,7 @@ impl Registry {
 fn an_image_goes_and_returns_with_its_platforms_and_attachments() {
     let mut registry = with_signed_index();
     registry.push(0, 105, &[32], Some(100), "");
-    registry.collect_all();
+    registry.outlast_grace();
     let bytes = registry.view().usage(&name(0)).unwrap().bytes;
 
     registry.delete_image(0, 102, None);
@@ -50,7 +50,7 @@ fn an_image_goes_and_returns_with_its_platforms_and_attachments() {
     assert_eq!([Table::Tag, Table::Trash, Table::TrashTag].map(|table| registry.count(table)), [2, 0, 0]);
     assert_eq!(registry.view().usage(&name(0)).unwrap().bytes, bytes);
 
-    registry.collect_all();
+    registry.outlast_grace();
     assert_eq!(registry.pullable().len(), 6);
 }
 
@@ -125,9 +125,9 @@ fn an_image_that_does_not_fit_restores_none_of_its_parts() {
 #[test]
 fn collection_frees_all_of_a_deleted_image() {
     let mut registry = with_signed_index();
-    registry.collect_all();
+    registry.outlast_grace();
     registry.delete_image(0, 102, None);
-    registry.collect_all();
+    registry.outlast_grace();
     assert_eq!([Table::Manifest, Table::Trash, Table::Link].map(|table| registry.count(table)), [0; 3]);
 }
 

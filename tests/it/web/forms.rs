@@ -172,8 +172,8 @@ async fn an_edited_webhook_keeps_its_secrets_and_its_undelivered_events() {
     assert_eq!(json!([saved["chat"], saved["events"]]), json!([true, ["delete", "push"]]));
 
     site.image("payments/api", "v1", "amd64", 1).await;
-    wait_for("a failed delivery", LIMIT, || async { (!broken.seen().is_empty()).then_some(()) }).await;
-    assert_eq!(header(&broken.seen()[0], "authorization"), "hush");
+    let failed = wait_for("a failed delivery", LIMIT, || async { broken.seen().pop() }).await;
+    assert_eq!(header(&failed, "authorization"), "hush");
 
     // The stored header is not sent to another host.
     let version = saved["version"].as_str().unwrap();
@@ -184,8 +184,8 @@ async fn an_edited_webhook_keeps_its_secrets_and_its_undelivered_events() {
         "{refused}"
     );
     save(version, &format!("{moved}&remove_authorization=on")).await.expect(303).unwrap();
-    wait_for("the waiting event", LIMIT, || async { (!working.seen().is_empty()).then_some(()) }).await;
-    assert_eq!(header(&working.seen()[0], "authorization"), "");
+    let delivered = wait_for("the waiting event", LIMIT, || async { working.seen().pop() }).await;
+    assert_eq!(header(&delivered, "authorization"), "");
 }
 
 #[tokio::test]

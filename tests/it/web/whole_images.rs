@@ -122,8 +122,8 @@ async fn the_page_of_a_deleted_tag_or_repository_restores_it_and_the_trash_resto
     let (client, digests) = (site.cluster.client(), site.two_platforms().await);
     let (ann, bob) = (site.sign_in("ann").await, site.sign_in("bob").await);
 
-    assert_eq!(site.api("tags/payments/app").await["images"][0]["kind"], "index");
-    assert!(!page(&client, &ann, "payments/app").await.1.contains("oras pull"));
+    let (_, tags) = page(&client, &ann, "payments/app").await;
+    assert!(tags.contains("/payments/app:v1") && !tags.contains("oras pull"), "{tags}");
 
     // A script may go on to name the platforms.
     let all = Vec::from_iter(digests.iter().map(String::as_str));

@@ -299,7 +299,8 @@ impl Machine<'_> {
         Ok(Outcome::RunUndone(undone))
     }
 
-    /// Restores a tag, with its image if retention has removed that. An image that somebody has deleted stays deleted.
+    /// Restores a tag, with its image if retention has removed that, or if it only went as a part of another. An image that
+    /// somebody has deleted stays deleted.
     fn bring_back(&mut self, id: &[u8], name: &[u8], trashed: &wire::TrashedTag) -> Result<bool, TablesError> {
         let repository = self.repository_by_id(id)?;
         let is_taken = self.tables.get(&key(Table::Tag, &[id, name]))?.is_some();
@@ -307,7 +308,8 @@ impl Machine<'_> {
             return Ok(false);
         }
         let image: Option<wire::Trashed> = self.get(&key(Table::Trash, &[id, &trashed.digest]))?;
-        if image.and_then(|image| image.by).is_some_and(|by| by.kind() == wire::ActorKind::Retention) {
+        let by_retention = |by: wire::Actor| by.kind() == wire::ActorKind::Retention;
+        if image.is_some_and(|image| image.is_part || image.by.is_some_and(by_retention)) {
             self.bring_back_image(id, &trashed.digest)?;
         }
         self.return_tag(&mut self.repository_by_id(id)?, name, trashed)

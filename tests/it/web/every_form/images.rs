@@ -41,7 +41,7 @@ pub(super) async fn delete_and_restore_an_image(ui: &Ui<'_>, registry: &Registry
     registry.push(APP, "x", 20).await;
     ask().await;
     let digest = registry.push(APP, "x", 21).await;
-    delete_image().submit_stale("the tags changed").await;
+    delete_image().submit_stale("tags were added or moved").await;
 
     // The image gets a tag that the dialog has not listed.
     ask().await;

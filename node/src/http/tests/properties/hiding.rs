@@ -131,8 +131,9 @@ async fn seen(cluster: &Cluster, step: &Step, authorization: Option<&str>, cooki
     }
     let mut fields: Vec<_> = answer.fields.iter().map(|(name, value)| format!("{name}: {value:?}")).collect();
     fields.sort();
-    // Also those in cursors.
-    let times = regex_lite::Regex::new(r"\d{4}-[0-9-]{5}T[0-9:.]+Z|fffff[0-9a-f]{11}").unwrap();
+    // Times, also those in cursors, and the random ids of forms.
+    let times =
+        regex_lite::Regex::new(r#"\d{4}-[0-9-]{5}T[0-9:.]+Z|fffff[0-9a-f]{11}|"form_id" value="[^"]+"#).unwrap();
     format!("{} {fields:?} {}", answer.status, times.replace_all(&String::from_utf8_lossy(&answer.body), ""))
 }
 

@@ -137,7 +137,9 @@ async fn a_platform_outlasts_its_deleted_index_only_if_it_is_pulled_afterwards()
     world.push("app", 10, &[11, 12], &["v1"]);
     world.pull("app", 11).await;
     world.pull("app", 12).await;
-    world.delete("app", 10).await;
+    // A client deletes only the manifest that it names.
+    let grant = crate::auth::Grant::of_operator("app".parse().unwrap(), None);
+    world.registry.delete_manifest(&grant, digest(10), None).await.unwrap();
     world.wait(1);
     world.pull("app", 12).await;
     world.pass(29 * DAY).await;

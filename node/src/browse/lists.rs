@@ -268,7 +268,8 @@ fn untagged(view: &View, id: RepositoryId, after: &[u8], limit: usize) -> Result
 fn deleted(view: &View, id: RepositoryId, rows: TrashRows, after: &[u8], limit: usize) -> Result<Vec<Trashed>, Error> {
     fn item<T>(view: &View, tag: Option<String>, deleted: Deleted<T>, mono: u64) -> Trashed {
         let until = Time(clock::wall_ms().saturating_add(deleted.until.saturating_sub(mono)));
-        let (digest, deleted) = (deleted.digest.to_string(), view.stamp(deleted.at_wall, deleted.by));
+        let digest = deleted.digest.to_string();
+        let deleted = view.stamp(deleted.at_wall, deleted.by);
         Trashed { tag, digest, deleted, until, image_tags: Vec::new(), reused_tags: Vec::new() }
     }
     let (mono, last) = (view.mono()?, String::from_utf8_lossy(after));

@@ -35,7 +35,7 @@ const OTHERS_MAX: usize = 1_000;
 /// A tag with a recorded pull within this time is probably in use. The record may be a day older than the last pull.
 const RECENT_MS: u64 = 48 * HOUR_MS;
 
-/// What rules would do to the present content.
+/// The effect that rules would have on the present content.
 pub(crate) struct Forecast {
     /// `None` without retention rules.
     pub(crate) removals: Option<Removals>,
@@ -272,7 +272,7 @@ fn doubt(name: &str, decisions: &[RetentionDecision]) -> Option<String> {
     ))
 }
 
-/// What retention does to the last tag of a repository.
+/// The effect of retention on the last tag of a repository.
 #[derive(Clone, Copy)]
 enum LastTag {
     Stays,

@@ -22,7 +22,7 @@ fn unescaped(html: &str) -> String {
     html.replace("&quot;", "\"").replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&")
 }
 
-/// What a preview sends when it is confirmed: its hidden fields.
+/// The hidden fields that a preview sends when it is confirmed.
 fn confirmation(html: &str) -> String {
     let form = html.split_once(r#"<form class="stack""#).unwrap_or_else(|| panic!("no preview in {html}")).1;
     let names = form.split(r#"type="hidden" name=""#).skip(1).map(|rest| rest.split_once('"').unwrap().0);

@@ -185,7 +185,8 @@ impl View {
         let Some(repository) = get::<wire::Repository>(self.tables(), &entry)? else { return Ok(None) };
         let (id, mono) = (repository.id.as_ref(), self.mono()?);
         let mut deleted = Deleted::default();
-        let (manifests, mut images) = (key(Table::Trash, &[id]), Vec::new());
+        let manifests = key(Table::Trash, &[id]);
+        let mut images = Vec::new();
         let is_complete = crate::state::purge::each(self.tables(), &manifests, |digest, trashed: wire::Trashed| {
             images.extend((!trashed.is_part).then(|| (digest.to_vec(), trashed)));
             Ok(images.len() <= TRASH_MAX)

@@ -32,7 +32,8 @@ impl View {
         let open = || Ok::<_, Error>(TrashUses::open(self.tables(), &self.cluster()?, &repository.0)?);
         let trash = (rows == TrashRows::OnePerRestore && limit > 0).then(open).transpose()?;
 
-        let (mut deleted, mut after) = (Vec::new(), after.map(Digest::to_bytes));
+        let mut deleted = Vec::new();
+        let mut after = after.map(Digest::to_bytes);
         while deleted.len() < limit {
             let wanted = limit - deleted.len();
             let digests = self.page(Table::Trash, &[&repository.0], after.as_deref(), wanted, Digest::from_bytes)?;
@@ -88,9 +89,11 @@ impl View {
         limit: usize,
     ) -> Result<Vec<Deleted<Tag>>, Error> {
         let parse = |tag: &[u8]| text(tag)?.parse::<Tag>().ok();
-        let (mut deleted, mut after) = (Vec::new(), after.map(str::to_owned));
+        let mut deleted = Vec::new();
+        let mut after = after.map(str::to_owned);
         while deleted.len() < limit {
-            let (last, wanted) = (after.as_deref().map(str::as_bytes), limit - deleted.len());
+            let last = after.as_deref().map(str::as_bytes);
+            let wanted = limit - deleted.len();
             let tags = self.page(Table::TrashTag, &[&repository.0], last, wanted, parse)?;
             let Some(last) = tags.last() else { break };
             after = Some(last.to_string());

@@ -72,7 +72,8 @@ impl Machine<'_> {
     fn remove_parts(&mut self, id: &[u8], digest: &[u8], image: &wire::Manifest) -> Result<(), TablesError> {
         let mut repository = self.repository_by_id(id)?;
         let terms = self.removal.unwrap_or_else(|| self.usual_terms());
-        let (mut parts, mut references) = (0, 0);
+        let mut parts = 0;
+        let mut references = 0;
 
         // A part that another one holds is skipped. It is found again when that one has gone.
         let mut open = self.parts_left_by(&repository, digest, image)?;

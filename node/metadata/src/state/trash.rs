@@ -158,7 +158,8 @@ impl Machine<'_> {
         self.create(repository, digest, manifest, &body)?;
         repository.cached = false;
 
-        let (media_type, size) = (manifest.media_type.clone(), manifest.size);
+        let media_type = manifest.media_type.clone();
+        let size = manifest.size;
         let undeleted = wire::Event { digest: Bytes::copy_from_slice(digest), media_type, size, ..Default::default() };
         self.add_event(EventKind::UndeleteManifest, repository, undeleted)
     }

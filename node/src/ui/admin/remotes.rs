@@ -54,7 +54,7 @@ impl Remotes {
         }
     }
 
-    /// What a rule selects, and where it is defined.
+    /// The selection of a rule, and the place where it is defined.
     pub(super) fn rule_settings(&self, name: &str) -> Markup {
         html! { dl {
             dt { "Source" } dd { (self.source(RemoteKind::Replication, name)) }

@@ -29,7 +29,7 @@ pub(crate) fn version(target: &wire::WebhookTarget) -> String {
 
 struct Setting {
     hash: String,
-    /// What to tell someone who knows another value. It contains no secret.
+    /// The message for someone who knows another value. It contains no secret.
     news: String,
 }
 

@@ -106,10 +106,31 @@ async fn start_nodes(book: &Book, place: &Place, minio: &Minio) -> Vec<Node> {
         node.environment.clone_from(&variables);
     }
     nodes.iter_mut().for_each(|node| node.start().unwrap());
-    place.set("FLOTILLA_DATA", nodes[0].data.to_str().unwrap());
+    work_on_node(place, &nodes[0]);
     fs::copy(&nodes[0].config, place.path("etc/config.yml")).unwrap();
     follow(place, book.block("status")).await;
     nodes
+}
+
+/// The end of step 3. Afterwards, `flotillactl` uses the cluster port of `node`, as it does on the workstation.
+async fn connect_from_workstation(book: &Book, place: &Place, node: &Node) {
+    place.stands_for("node-1.example:5100", &node.cluster);
+    // An empty variable counts as not set.
+    place.set("FLOTILLA_DATA", "");
+    place.sh(&format!("{}\nenv | grep ^FLOTILLA_ >exported", book.block("connect"))).await.unwrap();
+
+    // Each command runs in a new shell, so the exported variables must be passed on.
+    let exported = fs::read_to_string(place.path("exported")).unwrap();
+    for (name, value) in exported.lines().filter_map(|line| line.split_once('=')) {
+        place.set(name, value);
+    }
+    follow(place, book.block("status")).await;
+}
+
+/// Makes `flotillactl` use the socket of `node`, as it does on that machine.
+fn work_on_node(place: &Place, node: &Node) {
+    place.set("FLOTILLA_ADDRESS", "");
+    place.set("FLOTILLA_DATA", node.data.to_str().unwrap());
 }
 
 /// The first part of step 5. Bob chooses his password with `flotillactl`.
@@ -165,6 +186,7 @@ async fn the_way_to_production_works() {
     place.set("PATH", &format!("{}:{}", operator().parent().unwrap().display(), std::env::var("PATH").unwrap()));
     let minio = Minio::start().await.unwrap();
     let nodes = start_nodes(&book, &place, &minio).await;
+    connect_from_workstation(&book, &place, &nodes[0]).await;
 
     let authority = Authority::new().unwrap();
     fs::copy(authority.file("ca.crt"), place.path("etc/ca.crt")).unwrap();
@@ -179,6 +201,7 @@ async fn the_way_to_production_works() {
     add_users(&book, &place).await;
     fs::write(place.path("policy.yml"), book.block("policy")).unwrap();
     follow(&place, book.block("apply")).await;
+    place.sh(book.block("robot")).await.unwrap();
 
     let engine = Dockerd::start().await.unwrap();
     place.set("DOCKER_HOST", engine.host());
@@ -194,6 +217,8 @@ async fn the_way_to_production_works() {
     fs::copy(format!("{ROOT}/deploy/prometheus/alerts.yml"), place.path("alerts.yml")).unwrap();
     fs::write(place.path("prometheus.yml"), book.block("prometheus")).unwrap();
     assert!(place.sh("promtool check config prometheus.yml").await.unwrap().contains("rules found"));
+
+    work_on_node(&place, &nodes[0]);
     follow(&place, book.block("drill")).await;
 
     let checked = place.sh(book.block("doctor")).await.unwrap();

@@ -105,3 +105,20 @@ async fn a_change_is_compiled_after_the_clock_was_set_back() {
     set_word(&checkout, "two");
     assert_eq!(machine.run_ci(&checkout).await, Run::Compiled("two".into()));
 }
+
+#[tokio::test]
+async fn a_symbolic_link_stays_a_link_and_is_followed_to_its_current_target() {
+    let machine = Machine::new();
+    let checkout = machine.checkout("checkout", "one");
+    assert_eq!(machine.run_ci(&checkout).await, Run::Compiled("one".into()));
+
+    fs::rename(checkout.join("src/word.rs"), checkout.join("src/moved.rs")).unwrap();
+    std::os::unix::fs::symlink("moved.rs", checkout.join("src/word.rs")).unwrap();
+    assert_eq!(machine.run_ci(&checkout).await, Run::Compiled("one".into()));
+    let copy = machine.dir.path().join("cache/ci/source/src/word.rs");
+    assert_eq!(fs::read_link(copy).unwrap(), Path::new("moved.rs"));
+    assert_eq!(machine.run_ci(&checkout).await, Run::Reused("one".into()));
+
+    set_word(&checkout, "two");
+    assert_eq!(machine.run_ci(&checkout).await, Run::Compiled("two".into()));
+}

@@ -8,14 +8,14 @@
 # source_files CHECKOUT: prints the files that git has or would add, separated by null bytes.
 source_files() { git -C "$1" ls-files -z --cached --others --exclude-standard; }
 
-# copy_if_changed FROM TO: a file with the same content keeps its time stamp.
+# copy_if_changed FROM TO: a file with the same content keeps its time stamp, and a symbolic link stays a link.
 copy_if_changed() {
-    if cmp --silent "$1" "$2"; then
+    if [ ! -L "$1" ] && [ ! -L "$2" ] && cmp --silent "$1" "$2"; then
         chmod --reference "$1" "$2"
     else
         rm -f "$2"
         mkdir -p "$(dirname "$2")"
-        cp "$1" "$2"
+        cp --no-dereference "$1" "$2"
     fi
 }
 
@@ -26,7 +26,7 @@ mirror() {
     local -A is_source=()
 
     while IFS= read -rd '' file; do
-        [ ! -f "$checkout/$file" ] || is_source[$file]=yes
+        if [ -f "$checkout/$file" ] || [ -L "$checkout/$file" ]; then is_source[$file]=yes; fi
     done < <(source_files "$checkout")
     [ -n "${is_source[Cargo.toml]:-}" ] || { echo "$checkout is no checkout of git with a Cargo.toml" >&2 && return 1; }
 

@@ -66,6 +66,7 @@ impl Response {
 pub struct Client {
     bases: Vec<String>,
     pub(crate) login: Option<Arc<Login>>,
+    authorization: Option<String>,
     next: AtomicUsize,
     /// Timeout of one request.
     pub limit: Duration,
@@ -75,12 +76,17 @@ impl Client {
     /// Distributes requests over `bases`.
     pub fn new<S: Into<String>>(bases: impl IntoIterator<Item = S>) -> Self {
         let bases = bases.into_iter().map(Into::into).collect();
-        Self { bases, login: None, next: AtomicUsize::new(0), limit: Duration::from_secs(60) }
+        Self { bases, login: None, authorization: None, next: AtomicUsize::new(0), limit: Duration::from_secs(60) }
     }
 
     /// The same client with TLS, and a token in each request.
     pub fn with_login(self, login: &Arc<Login>) -> Self {
         Self { login: Some(login.clone()), ..self }
+    }
+
+    /// The same client with this `Authorization` header in each request.
+    pub fn with_authorization(self, header: &str) -> Self {
+        Self { authorization: Some(header.to_owned()), ..self }
     }
 
     /// Sends a request without a body.
@@ -100,6 +106,9 @@ impl Client {
         let mut request = Request::builder().method(&method).uri(path);
         if !headers.iter().any(|(name, _)| header::HOST == *name) {
             request = request.header(header::HOST, base);
+        }
+        if let Some(authorization) = &self.authorization {
+            request = request.header(header::AUTHORIZATION, authorization);
         }
         for (name, value) in headers {
             request = request.header(*name, *value);

@@ -34,18 +34,18 @@ pub(super) struct Mixes {
 
 impl Mixes {
     /// Returns once each mix has pushed its initial images.
-    pub(super) async fn start(balancers: &[Haproxy], length: Duration) -> Self {
+    pub(super) async fn start(balancers: &[Haproxy], secret: &str, length: Duration) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut processes = Vec::new();
         for (number, balancer) in balancers.iter().enumerate() {
             let arguments = format!(
                 "mix --url http://{} --repository soak/{number} --repositories {REPOSITORIES} --seconds {} --rate 40 \
-                 --size-divisor 20 --ledger ledger --out {number}",
+                 --size-divisor 20 --user {LOAD_ROBOT} --ledger ledger --out {number}",
                 balancer.listen,
                 length.as_secs(),
             );
             let mut command = Command::new(programs::built("flotilla-load"));
-            command.args(arguments.split(' ')).current_dir(dir.path());
+            command.args(arguments.split(' ')).env("FLOTILLA_LOAD_PASSWORD", secret).current_dir(dir.path());
             processes.push(Process::start("mix", &mut command, &dir.path().join(format!("{number}.log"))).unwrap());
         }
 

@@ -1,13 +1,17 @@
-//! The soak test: an hour of the benchmark's mix on members, stateless nodes and two stores, with retention and purges. It starts
-//! on the last release, upgrades node by node, and then kills a node every few minutes. `tests/run.sh deep soak` runs it, and
-//! `FLOTILLA_SOAK_MINUTES` changes its length.
+//! The soak test: an hour of the benchmark's mix on members, stateless nodes and two stores, with retention, purges, revocations,
+//! renames and applies from Git. It starts on the last release, upgrades node by node, and then kills a node every few minutes.
+//! `tests/run.sh deep soak` runs it, and `FLOTILLA_SOAK_MINUTES` changes its length.
 //!
-//! Time is divided into rounds. Each runs the mix, has one event in it, and then checks every push that was acknowledged.
+//! Time is divided into rounds. Each runs the mix and has one event in it, which directly follows the changes of an administrator.
+//! Then it checks every push that was acknowledged, and every access that was ever revoked.
 
+mod admin;
 mod load;
 mod usage;
 
 use super::*;
+use crate::access::basic;
+use admin::Admin;
 use flotilla_tests::{minio::Minio, process::run, stateless::Stateless};
 use load::{Image, Mixes, Tolerance};
 use usage::Usage;
@@ -15,16 +19,19 @@ use usage::Usage;
 const ROUND: Duration = Duration::from_secs(90);
 /// Deleted data must leave both stores several times within the test, so minutes stand for days.
 const SECTIONS: &str = "
+auth: {local: {enabled: true}}
 gc: {unsafedelays: true, grace: 40s, promise: 30s, deletedelay: 30s, sweepdelay: 60s, breaker: 'off'}
 events: {enabled: true, keep: 2m}
 backup: {deletedelay: 1m, store: {filesystem: {rootdirectory: SECOND}}}
 ";
 /// An image outlasts the round in which it was pushed. The tags of the mix are random, and one in 64 is kept for good.
-const POLICY: &str = r#"rules: [{repositories: ["**"], users: [$all], rights: [push, delete]}]
+const POLICY: &str = r#"rules: [{repositories: ["base/**"], users: [$authenticated], rights: [pull]}]
 retention: [{repositories: ["**"], tags: ["*"], except: [load-00*, load-01*, load-02*, load-03*], pushed: 3m}]
 undo: 40s
 "#;
 const KEPT_TAGS: [&str; 4] = ["load-00", "load-01", "load-02", "load-03"];
+/// The robot account of the mixes.
+const LOAD_ROBOT: &str = "load";
 /// The member and the stateless node that are never killed. A restart would hide their leaks.
 const SURVIVOR: usize = 0;
 
@@ -32,6 +39,7 @@ struct Site {
     cluster: Cluster,
     stateless: Stateless,
     second_store: tempfile::TempDir,
+    load_secret: String,
 }
 
 #[tokio::test]
@@ -39,7 +47,8 @@ struct Site {
 async fn an_hour_of_load_with_an_upgrade_and_crashes_loses_nothing_and_levels_off() {
     let minutes: u64 = std::env::var("FLOTILLA_SOAK_MINUTES").map_or(60, |text| text.parse().unwrap());
     let minio = Minio::start().await.unwrap();
-    let mut site = Site::start(&minio, *RELEASES.last().unwrap()).await;
+    let mut site = Site::start(&minio, PREVIOUS).await;
+    let mut admin = Admin::start(&site).await;
     let balancers = [
         Haproxy::start_shipped(&site.cluster.nodes).await.unwrap(),
         Haproxy::start_shipped(&site.stateless.nodes).await.unwrap(),
@@ -49,7 +58,11 @@ async fn an_hour_of_load_with_an_upgrade_and_crashes_loses_nothing_and_levels_of
     let mut last_round: Vec<Image> = Vec::new();
     let mut usage = Vec::new();
     for round in 0..minutes * 60 / ROUND.as_secs() {
-        let mixes = Mixes::start(&balancers, ROUND).await;
+        let mixes = Mixes::start(&balancers, &site.load_secret, ROUND).await;
+        if round > 0 {
+            admin.make_changes(&site, round).await;
+        }
+
         let is_crash = round > 0 && round % 2 == 0;
         match round {
             0 => site.upgrade(&balancers[1]).await,
@@ -58,7 +71,8 @@ async fn an_hour_of_load_with_an_upgrade_and_crashes_loses_nothing_and_levels_of
         }
 
         last_round = mixes.finish(if is_crash { Tolerance::Interruptions } else { Tolerance::None }).await;
-        load::assert_all_pull(&site.cluster.client(), &last_round).await;
+        load::assert_all_pull(&site.cluster.client().with_authorization(&site.login()), &last_round).await;
+        admin.assert_changes_hold(&site).await;
         kept.extend(last_round.iter().filter(|image| is_kept(image)).cloned());
 
         usage.push(Usage::of(&mut site).await);
@@ -66,7 +80,7 @@ async fn an_hour_of_load_with_an_upgrade_and_crashes_loses_nothing_and_levels_of
     }
 
     assert!(!kept.is_empty());
-    load::assert_all_pull(&site.stateless.client(), &kept).await;
+    load::assert_all_pull(&site.stateless.client().with_authorization(&site.login()), &kept).await;
     site.assert_intact().await;
     usage::assert_levels_off(&usage);
 }
@@ -87,16 +101,20 @@ impl Site {
 
         let policy = cluster.dir().join("policy.yml");
         fs::write(&policy, POLICY).unwrap();
-        let mut apply = Command::new(old.with_file_name("flotillactl"));
-        run(apply.args(["policy", "apply"]).arg(&policy).arg("--data").arg(&cluster.nodes[0].data), LIMIT)
-            .await
-            .unwrap();
+        operate(&cluster, &format!("policy apply {}", policy.display())).await;
+        let robot = operate(&cluster, &format!("robot create {LOAD_ROBOT} --allow **:pull,push")).await;
+        let load_secret = robot["secret"].as_str().unwrap().to_owned();
 
         let small_cache = |config: &mut Value| config["blobcache"] = json!({"disk": "256MiB"});
         let mut stateless = Stateless::prepare(&cluster.addresses(), 2, small_cache).unwrap();
         stateless.nodes.iter_mut().for_each(|node| node.program.clone_from(&old));
         stateless.start_all().await.unwrap();
-        Self { cluster, stateless, second_store }
+        Self { cluster, stateless, second_store, load_secret }
+    }
+
+    /// The `Authorization` header of an account that may pull and push everywhere.
+    fn login(&self) -> String {
+        basic(LOAD_ROBOT, &self.load_secret)
     }
 
     async fn upgrade(&mut self, stateless_balancer: &Haproxy) {
@@ -147,7 +165,8 @@ impl Site {
         node.ask(&["gc", "purge", "--yes"]).await;
         node.ask(&["store", "purge", "--yes"]).await;
 
-        let pulled = node.client().send(Method::GET, &format!("/v2/{repository}/manifests/{digest}")).await;
+        let client = node.client().with_authorization(&self.login());
+        let pulled = client.send(Method::GET, &format!("/v2/{repository}/manifests/{digest}")).await;
         assert_eq!(pulled.unwrap().status, 404);
     }
 
@@ -163,6 +182,14 @@ impl Site {
             assert_eq!(code, 0, "{printed}");
         }
     }
+}
+
+/// Runs the `flotillactl` of the version that the nodes have now, and returns its JSON.
+async fn operate(cluster: &Cluster, command: &str) -> Value {
+    let node = &cluster.nodes[SURVIVOR];
+    let mut program = Command::new(node.program.with_file_name("flotillactl"));
+    let printed = run(program.args(command.split(' ')).args(["--json", "--data"]).arg(&node.data), LIMIT).await;
+    serde_json::from_str(&printed.unwrap()).unwrap()
 }
 
 async fn restart_stateless(node: &mut Node) {

@@ -38,6 +38,7 @@ async fn config_check_prints_values_or_mistakes() {
         assert!(out.contains(line), "no {line} in {out}");
     }
     assert!(!out.contains("hush"), "{out}");
+    assert!(out.ends_with("\n# The configuration is valid.\n"), "{out}");
 
     let wrong =
         [("REGISTRY_STORAGE_S3_SECRETKEY", "hush"), ("REGISTRY_HTTP_ADDR", "x"), ("REGISTRY_LOG_LEVEL", "loud")];
@@ -52,6 +53,7 @@ async fn config_check_prints_values_or_mistakes() {
     let missing = [("REGISTRY_AUTH", "htpasswd"), ("REGISTRY_AUTH_HTPASSWD_PATH", "/nowhere")];
     let (code, out, _) = run(&server(), &check, &missing).await;
     assert!(code == Some(1) && out.contains("# error: auth.htpasswd.path: cannot read"), "{out}");
+    assert!(out.ends_with("\n# A node would not start: correct the 1 error above.\n"), "{out}");
     let users = dir.path().join("users").display().to_string();
     std::fs::write(&users, "ann:{SHA}x\n").unwrap();
     let old = [("REGISTRY_AUTH", "htpasswd"), ("REGISTRY_AUTH_HTPASSWD_PATH", users.as_str())];

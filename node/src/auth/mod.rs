@@ -66,6 +66,7 @@ pub(crate) use lookup::{ANONYMOUS, Lookup};
 pub(crate) use management::AccessManagement;
 pub(crate) use management::{Audience, Author, OwnershipChange, declared, rename};
 pub(crate) use obstacle::Obstacle;
+pub(crate) use open_rules::has_rule_from_open_registry;
 pub(crate) use pattern::{covers, is_pattern, matches};
 pub(crate) use policy::Role;
 pub(crate) use policy::{Denied, Policy, Rule, Who};

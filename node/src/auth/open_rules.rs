@@ -5,6 +5,7 @@
 
 use super::{
     Right,
+    document::Document,
     rules::{ANYONE, AUTHENTICATED},
 };
 use flotilla_proto::{admin::access::ValidationError, metadata::SAFE_ACCESS_LEVEL, wire::metadata as wire};
@@ -23,6 +24,11 @@ fn is_leftover(rule: &wire::PolicyRule, applied_with_auth: Option<bool>) -> bool
 
 fn first_leftover(policy: &wire::Policy) -> Option<usize> {
     policy.rules.iter().position(|rule| is_leftover(rule, policy.applied_with_auth))
+}
+
+/// True if a node with `auth` would close a rule of this policy, which was applied below feature level 8.
+pub(crate) fn has_rule_from_open_registry(policy_text: &str) -> bool {
+    Document::read(policy_text).is_ok_and(|document| first_leftover(&document.record(policy_text, 1)).is_some())
 }
 
 /// Rewrites the policy as a node with `auth` reads it. Returns the numbers of the changed rules, from 1.

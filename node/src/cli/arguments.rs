@@ -152,7 +152,8 @@ pub(crate) enum Config {
         flotilla config check --running node-1.example:5001 new-config.yml\n\
         flotilla config check registry/")]
     Check {
-        /// Also check that the configured blob stores belong to the cluster with this metrics port (http.debug.addr)
+        /// Also check that the configured blob stores belong to the cluster with this metrics port (http.debug.addr), and
+        /// list the upgrade steps that apply to it
         #[arg(long, value_name = "HOST:PORT")]
         running: Option<String>,
         /// Configuration file, or a directory of files for `flotillactl config apply` [default: same as for `serve`]

@@ -102,12 +102,9 @@ pub fn main(commit: &str, manual: &'static include_dir::Dir<'static>) -> ExitCod
         Command::Config(Config::Check { config: Some(directory), .. }) if directory.is_dir() => {
             check_directory(&directory)
         }
-        Command::Config(Config::Check { config, running }) => match (check(config.as_deref()), running) {
-            (code, Some(ops)) if code == ExitCode::SUCCESS => {
-                offline(config.as_deref(), |config| runtime.block_on(commands::check_running(config, &ops)))
-            }
-            (code, _) => code,
-        },
+        Command::Config(Config::Check { config, running }) => {
+            runtime.block_on(check(config.as_deref(), running.as_deref()))
+        }
         Command::Adopt(arguments::Adopt::Check { config }) => {
             offline(config.as_deref(), |config| runtime.block_on(commands::check_adoption(config)))
         }
@@ -208,17 +205,28 @@ async fn rehearse(file: Option<&Path>, wanted: &commands::Wanted, hash: bool, op
     }
 }
 
-fn check(file: Option<&Path>) -> ExitCode {
+async fn check(file: Option<&Path>, running: Option<&str>) -> ExitCode {
     // Shows what a node logs when it opens these files.
     let warnings = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(std::io::stderr);
     warnings.with_ansi(false).with_target(false).without_time().init();
-    match commands::check(file, env()) {
-        Ok(checked) => match (print(&checked.page), checked.starts) {
-            (printed, true) => printed,
-            (_, false) => ExitCode::FAILURE,
-        },
-        Err(mistakes) => refused(&mistakes),
+    let commands::Checked { mut page, errors } = match commands::check(file, env()) {
+        Ok(checked) => checked,
+        Err(mistakes) => return refused(&mistakes),
+    };
+
+    if let Some(metrics_port) = running.filter(|_| errors.is_empty()) {
+        let config = match load_member(file) {
+            Ok(config) => config,
+            Err(mistakes) => return refused(&mistakes),
+        };
+        match commands::check_running(&config, metrics_port).await {
+            Ok(comments) => page += &comments,
+            Err(error) => return failed(&error),
+        }
     }
+
+    let printed = print(&format!("{page}{}", commands::verdict(&page)));
+    if errors.is_empty() { printed } else { ExitCode::FAILURE }
 }
 
 async fn garbage_collect(file: Option<&Path>, collect: Collect, quiet: bool) -> ExitCode {

@@ -72,6 +72,36 @@ async fn a_rolling_update_from_format_1_stops_at_its_first_node_and_can_be_taken
 }
 
 #[tokio::test]
+#[ignore = "needs releases"]
+async fn config_check_lists_the_upgrade_steps_of_a_cluster_of_the_previous_release() {
+    let mut cluster = prepare(Cluster::builder().sections("auth: {local: {enabled: true}}"), 1);
+    let old = built(PREVIOUS).join("bin");
+    cluster.nodes[0].program = old.join("flotilla");
+    start_all(&mut cluster).await;
+    let check = async |node: &Node| {
+        let mut check = Command::new(server());
+        check.args(["config", "check", "--running", &node.ops]).arg(&node.config).envs(node.environment.clone());
+        flotilla_tests::process::run(&mut check, LIMIT).await.unwrap()
+    };
+
+    let steps = check(&cluster.nodes[0]).await;
+    assert!(steps.contains("The cluster runs 0.4.0") && steps.contains("will need an access rule"), "{steps}");
+    assert!(!steps.contains("exclude anonymous") && !steps.contains("not checked"), "{steps}");
+
+    let policy = cluster.dir().join("policy.yml");
+    fs::write(&policy, "rules: [{repositories: ['**'], users: [$all], rights: [push]}]").unwrap();
+    let mut apply = Command::new(old.join("flotillactl"));
+    apply.args(["policy", "apply"]).arg(&policy).arg("--data").arg(&cluster.nodes[0].data);
+    flotilla_tests::process::run(&mut apply, LIMIT).await.unwrap();
+    let steps = check(&cluster.nodes[0]).await;
+    assert!(steps.contains("exclude anonymous") && !steps.contains("will need an access rule"), "{steps}");
+
+    replace(&mut cluster, 0, server()).await;
+    let steps = check(&cluster.nodes[0]).await;
+    assert!(steps.contains("is the store of the running cluster") && !steps.contains("The cluster runs"), "{steps}");
+}
+
+#[tokio::test]
 #[ignore = "needs haproxy, releases"]
 async fn the_previous_release_is_upgraded_node_by_node_under_load() {
     let mut cluster = prepare(Cluster::builder(), 3);

@@ -7,7 +7,10 @@ use crate::{
 };
 use flotilla_base::config::{self, Config, ConfigErrors, Upstream, address};
 use flotilla_blobstore as blobstore;
-use flotilla_client::text::{self, visible};
+use flotilla_client::{
+    text::{self, visible},
+    words::count,
+};
 use flotilla_raft as raft;
 use std::{
     fmt::Write as _,
@@ -20,9 +23,7 @@ use std::{
 pub(crate) struct Checked {
     /// Configuration that a node would use, with notices, warnings and errors as comments.
     pub page: String,
-    /// False if a node would not start because of one of its files or ports.
-    pub starts: bool,
-    /// The reasons for that.
+    /// The files and ports because of which a node would not start.
     pub errors: Vec<String>,
 }
 
@@ -54,7 +55,17 @@ pub(crate) fn check(
         // Writing to a string cannot fail.
         let _ = writeln!(page, "# {kind}: {}", visible(text));
     }
-    Ok(Checked { page, starts: errors.is_empty(), errors })
+    Ok(Checked { page, errors })
+}
+
+/// The last line of the check, for the comments that its `page` has.
+pub(crate) fn verdict(page: &str) -> String {
+    let lines_of = |kind: &str| page.lines().filter(|line| line.starts_with(kind)).count() as u64;
+    match (lines_of("# error: "), lines_of("# warning: ")) {
+        (0, 0) => "# The configuration is valid.\n".to_owned(),
+        (0, warnings) => format!("# The configuration is valid, with {} above.\n", count(warnings, "warning")),
+        (errors, _) => format!("# A node would not start: correct the {} above.\n", count(errors, "error")),
+    }
 }
 
 /// An error for each two keys with one port.
@@ -125,7 +136,7 @@ mod tests {
             fs::write(&config, text.replace("DIR", &dir.path().display().to_string())).unwrap();
             let checked = check(Some(&config), [("REGISTRY_STORAGE".to_owned(), "filesystem".to_owned())]).unwrap();
             let lines = checked.page.lines().filter(|line| line.starts_with("# error: ")).map(str::to_owned);
-            (checked.starts, lines.collect::<Vec<_>>())
+            (checked.errors.is_empty(), lines.collect::<Vec<_>>())
         };
         let [one, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed(vec!["x".to_owned()]).unwrap());
         for (name, text) in [

@@ -9,9 +9,10 @@ mod repair;
 mod restore;
 mod running;
 mod stores;
+mod upgrade_steps;
 
 pub(crate) use adopt::check_adoption;
-pub(crate) use check::check;
+pub(crate) use check::{Checked, check, verdict};
 pub(crate) use explain::explain;
 pub(crate) use garbage_collect::{Output, garbage_collect};
 pub(crate) use recover::{Choices, recover};

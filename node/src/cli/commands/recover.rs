@@ -278,7 +278,7 @@ fn describe(survivor: &Survivor, archive: &str, marker: anyhow::Result<Marker>) 
         "{page}Nothing was changed. If {quorum} can start with their disks, start them: then nothing is \
          lost. Otherwise run this command on every node that is left. Choose the node with the highest term, and among those \
          the highest index. Copy its data directory, then run this again there with --accept-loss. Changes that neither it nor \
-         the archive has are lost. docs/damage.md describes all steps.\n"
+         the archive has are lost. docs/runbooks/lost-quorum.md describes all steps.\n"
     )
 }
 

@@ -1,6 +1,7 @@
-//! `flotilla config check --running`: checks that a new configuration leads to the store of a cluster that runs.
+//! `flotilla config check --running`: checks that a new configuration leads to the store of a cluster that runs, and lists
+//! the upgrade steps for that cluster.
 
-use super::stores::open_stores;
+use super::{stores::open_stores, upgrade_steps};
 use crate::storage::marker::Marker;
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
@@ -25,6 +26,7 @@ const MOVE: &str = "To move to another store, see docs/second-store.md";
 
 /// A node that belongs to a cluster.
 struct Member {
+    version: String,
     /// `None` for versions that do not tell it.
     cluster_id: Option<String>,
 }
@@ -55,14 +57,20 @@ pub(crate) async fn check_running(config: &Config, ops: &str) -> anyhow::Result<
         !marker.role.is_copy(),
         "{name} is the second store of the running cluster: run `flotillactl store switch` first"
     );
+
+    let mut page = format!("# {name} is the store of the running cluster\n");
     if let Some(pair) = stores.pair()
         && let Some(other) =
             read_marker(&*pair.secondary).await?.filter(|other| !other.is_related(&marker) && !other.role.is_copy())
     {
         let second = pair.secondary.describe();
-        return Ok(format!("# warning: {second} has the marker of cluster {}: check backup.store\n", other.cluster_id));
+        page += &format!("# warning: {second} has the marker of cluster {}: check backup.store\n", other.cluster_id);
     }
-    Ok(format!("# {name} is the store of the running cluster\n"))
+
+    if let Some(other) = members.iter().find(|member| member.version != env!("CARGO_PKG_VERSION")) {
+        page += &upgrade_steps::describe(config, &other.version).await;
+    }
+    Ok(page)
 }
 
 async fn read_marker(store: &dyn BlobStore) -> anyhow::Result<Option<Marker>> {
@@ -91,5 +99,6 @@ async fn member(client: &Client, address: SocketAddr) -> Option<Member> {
     };
     let variables: serde_json::Value = serde_json::from_slice(&get("/debug/vars").await?).ok()?;
     let cluster_id = variables["registry"]["cluster_id"].as_str().map(str::to_owned);
-    (cluster_id.is_some() || get("/readyz").await.is_some()).then_some(Member { cluster_id })
+    let version = variables["registry"]["version"].as_str().unwrap_or("an unknown version").to_owned();
+    (cluster_id.is_some() || get("/readyz").await.is_some()).then_some(Member { version, cluster_id })
 }

@@ -4,12 +4,14 @@
 //! additions are held. Taking the other state whole would be wrong in both cases: an intruder may have widened it.
 //!
 //! The result never allows more than either state. It may allow less than both where patterns overlap only in part.
-//! This file has the policy and the documents of namespaces, `rules` their rules, and `robots` the robots.
+//! This file has the policy and the documents of namespaces, `rules` their rules, `trust` what decides which images
+//! may be pulled, and `robots` the robots.
 
 mod robots;
 mod rules;
 #[cfg(test)]
 mod tests;
+mod trust;
 
 pub(crate) use robots::intersect_robot;
 
@@ -88,7 +90,7 @@ impl Permissions {
             let theirs = other.record(namespace).unwrap_or(&absent);
             let is_allowed = |permission: &Permission<'_>| permission.is_given_by(&other_rules, theirs);
             record.rules = select(&record.rules, &self.policy.groups, &theirs.rules, &is_allowed);
-            add_blocked_digests(record, theirs);
+            trust::intersect(record, theirs, &other.policy);
         }
 
         // Then it gets the narrower rules that have replaced its own, such as one for `pay/api` instead of `pay/**`.
@@ -207,15 +209,6 @@ fn members_missing_from(groups: &[wire::PolicyGroup], kept: &[wire::PolicyGroup]
 
 fn members_of<'a>(groups: &'a [wire::PolicyGroup], name: &str) -> BTreeSet<&'a String> {
     groups.iter().filter(|group| group.name == name).flat_map(|group| &group.members).collect()
-}
-
-fn add_blocked_digests(record: &mut wire::Policy, other: &wire::Policy) {
-    for blocked in other.trust.iter().flat_map(|trust| &trust.blocked) {
-        let own = &mut record.trust.get_or_insert_default().blocked;
-        if own.iter().all(|known| known.digest != blocked.digest) {
-            own.push(blocked.clone());
-        }
-    }
 }
 
 /// `None` if the records are equal.

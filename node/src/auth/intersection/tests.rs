@@ -151,3 +151,27 @@ fn a_robot_keeps_the_secrets_and_permissions_of_both_records() {
     assert_eq!(robot.secret, Some(secret(2, Some(1_500))));
     assert_eq!(robot.former.unwrap().until_mono, Some(0));
 }
+
+#[test]
+fn a_withdrawn_signer_or_exception_does_not_return() {
+    let [leaked, new] = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap().public_key_pem());
+    let exception =
+        json!({"repositories": ["pay/**"], "finding": "CVE-2026-1", "until": "2030-01-01", "reason": "unused"});
+    let state = |key: &str, exceptions: &[&Value]| {
+        let rule = json!({"repositories": ["pay/**"], "severity": "high", "signedby": ["release"]});
+        let policy = json!({"rules": [], "keys": {"release": key}, "trust": [rule], "exceptions": exceptions});
+        permissions(&policy.to_string(), "rules: []")
+    };
+    let trust = |permissions: &Permissions| permissions.policy.trust.clone().unwrap();
+    let (before, after) = (state(&leaked, &[&exception]), state(&new, &[]));
+
+    let restored = trust(&intersection(&before, &after));
+    assert!(restored.exceptions.is_empty());
+    assert_eq!(restored.rules[0].signed_by, ["release"]);
+    assert!(![trust(&before), trust(&after)].iter().any(|state| state.keys == restored.keys));
+
+    // Neither an equal state nor one without trust rules has withdrawn anything.
+    for other in [&before, &permissions("rules: []", "rules: []")] {
+        assert_eq!(trust(&intersection(&before, other)), trust(&before));
+    }
+}

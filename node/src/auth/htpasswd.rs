@@ -331,6 +331,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_right_guess_of_a_password_in_use_waits_like_a_wrong_one() {
+        let file = file(&line("ann", "one"));
+        let users = Htpasswd::open(file.path(), 1).unwrap();
+        let (office, attacker) = (Some([192, 0, 2, 1].into()), Some([198, 51, 100, 1].into()));
+        users.verify("ann", "one", office).await.unwrap();
+        (0..10).for_each(|_| users.checks.delays.failed("ann", attacker));
+
+        let start = tokio::time::Instant::now();
+        users.verify("ann", "one", office).await.unwrap();
+        assert_eq!(start.elapsed(), Duration::ZERO);
+        users.verify("ann", "one", attacker).await.unwrap();
+        assert!(start.elapsed() > Duration::from_secs(2));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn who_guesses_many_passwords_at_once_waits_all_the_same() {
         let file = file(&line("ann", "one"));
         let users = Htpasswd::open(file.path(), 1).unwrap();

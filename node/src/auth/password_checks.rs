@@ -1,13 +1,14 @@
 //! The verification of passwords against hashes that are slow on purpose.
 //!
 //! Verified passwords are remembered as keyed hashes, because a pull would otherwise compute the slow one about twenty times. It
-//! runs outside the async threads, with limited parallelism. Failed attempts of a user delay the next ones.
+//! runs outside the async threads, with limited parallelism. Failed attempts of a user delay the next ones. A remembered password
+//! skips that delay only for a network that has already used it; otherwise a right guess would be answered at once.
 //!
 //! The addresses from which attempts come take turns, and none gets all places in the queue. Behind a load balancer that is not in
 //! `http.trustedproxies`, all clients count as one.
 
 use super::{NotVerified, delay::Delays, records::fingerprint};
-use flotilla_base::limits::{Class, Pass, Pool};
+use flotilla_base::limits::{Class, Pass, Pool, network_of};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use std::{collections::HashMap, convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
@@ -29,11 +30,15 @@ pub(super) const WAITING_MAX: u64 = 64;
 pub(super) const ASKING_MAX: u64 = 1_024;
 /// Number of addresses whose queues are remembered. Far fewer can have a place at once.
 const QUEUES_MAX: usize = 1_024;
+/// Number of pairs of a password and a network that are remembered.
+const KNOWN_CLIENTS_MAX: usize = 50_000;
 
 pub(super) struct PasswordChecks {
     /// Secret key of the hashes in memory: they are useless outside this process.
     key: [u8; 32],
     pub(super) verified: Mutex<HashMap<[u8; 32], Verified>>,
+    /// The keys of `verified`, each with a network from which that password has come.
+    known_clients: Cache<([u8; 32], Option<IpAddr>), ()>,
     pub(super) verifying: Arc<Semaphore>,
     /// For each address, the attempts that may line up for `verifying`. So another address waits for one round only.
     queues: Cache<Arc<str>, Arc<Semaphore>>,
@@ -56,6 +61,7 @@ impl PasswordChecks {
         Self {
             key: rand::random(),
             verified: Mutex::default(),
+            known_clients: Cache::new(KNOWN_CLIENTS_MAX),
             verifying: Arc::new(Semaphore::new(parallel)),
             queues: Cache::new(QUEUES_MAX),
             parallel,
@@ -77,8 +83,14 @@ impl PasswordChecks {
         // With the hash, so that a new one makes the node forget the password.
         let key = fingerprint(&self.key, &[user, password, hash]);
         let matches = self.remembered(key);
+        let known_client = (key, client.map(network_of).or_else(Pass::current_network));
         if let Some(matches) = matches.get() {
-            return matches.then_some(()).ok_or(NotVerified::Wrong);
+            matches.then_some(()).ok_or(NotVerified::Wrong)?;
+            if self.known_clients.get(&known_client).is_none() {
+                self.delays.wait(user, client).await?;
+                self.known_clients.insert(known_client, ());
+            }
+            return Ok(());
         }
 
         let sender = Pass::current_sender();
@@ -108,8 +120,10 @@ impl PasswordChecks {
         let matches = *matches.get_or_try_init(attempt).await?;
         if !matches {
             self.verified.lock().remove(&key);
+            return Err(NotVerified::Wrong);
         }
-        matches.then_some(()).ok_or(NotVerified::Wrong)
+        self.known_clients.insert(known_client, ());
+        Ok(())
     }
 
     fn remembered(&self, key: [u8; 32]) -> Arc<OnceCell<bool>> {

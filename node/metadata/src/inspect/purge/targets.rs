@@ -82,10 +82,33 @@ impl View {
         if found.is_empty() && !is_layer {
             return Ok(Err(ImageRefusal::Unknown));
         }
-        if !is_layer {
-            self.add_detached_attachments(&stored, &mut found)?;
-        }
+        let mut subjects = self.leaving_everywhere(&found)?;
+        subjects.extend((!is_layer).then_some(stored));
+        self.add_detached_attachments(&subjects, &mut found)?;
         Ok(Ok(found))
+    }
+
+    /// The images and platforms of which the purge leaves no copy in any repository.
+    fn leaving_everywhere(&self, found: &[Images]) -> Result<BTreeSet<Bytes>, Error> {
+        let mut scratch = Overlay::new(self.clone());
+        let mut going = BTreeSet::new();
+        for Images { repository, digests } in found {
+            let selected = select_with_parts(&mut scratch, repository, digests)?.going;
+            going.extend(selected.into_iter().map(|(digest, _)| (digest, repository.id.clone())));
+        }
+
+        let mut leaving = BTreeSet::new();
+        for stored in BTreeSet::from_iter(going.iter().map(|(digest, _)| digest)) {
+            let Some(digest) = Digest::from_bytes(stored) else { continue };
+            let mut has_other_copy = false;
+            for id in self.candidates_for([(digest, digest)])? {
+                let id = Bytes::copy_from_slice(id.as_bytes());
+                has_other_copy |=
+                    self.live_or_deleted(&id, stored)?.is_some() && !going.contains(&(stored.clone(), id));
+            }
+            leaving.extend((!has_other_copy).then(|| stored.clone()));
+        }
+        Ok(leaving)
     }
 
     /// The live and deleted manifests that are the digest or list it, directly or through others.
@@ -111,20 +134,28 @@ impl View {
         Ok(found)
     }
 
-    /// Adds the repositories that have signatures or provenance of an image, but not the image. No table finds them, so this reads every
-    /// repository.
-    fn add_detached_attachments(&self, image: &Bytes, found: &mut Vec<Images>) -> Result<(), Error> {
+    /// Adds the repositories that have signatures or provenance of the `subjects`, but not those images. No table finds them, so this
+    /// reads every repository.
+    fn add_detached_attachments(&self, subjects: &BTreeSet<Bytes>, found: &mut Vec<Images>) -> Result<(), Error> {
         let known = BTreeSet::from_iter(found.iter().map(|images| images.repository.id.clone()));
-        let digests = BTreeSet::from([image.clone()]);
         let mut scratch = Overlay::new(self.clone());
+        let mut has_attachments = |repository: &wire::Repository, subjects: &BTreeSet<Bytes>| {
+            let parts = select_with_parts(&mut scratch, repository, subjects);
+            parts.map(|parts| !parts.going.is_empty() || !parts.staying.is_empty())
+        };
+
         for table in [Table::Repository, Table::Draining] {
             each(self.tables(), &key(table, &[]), |_, repository: wire::Repository| {
-                if !known.contains(&repository.id) {
-                    let parts = select_with_parts(&mut scratch, &repository, &digests)?;
-                    if !parts.going.is_empty() || !parts.staying.is_empty() {
-                        found.push(Images { repository, digests: digests.clone() });
+                if known.contains(&repository.id) || !has_attachments(&repository, subjects)? {
+                    return Ok(true);
+                }
+                let mut digests = BTreeSet::new();
+                for subject in subjects {
+                    if has_attachments(&repository, &[subject.clone()].into())? {
+                        digests.insert(subject.clone());
                     }
                 }
+                found.push(Images { repository, digests });
                 Ok(true)
             })?;
         }

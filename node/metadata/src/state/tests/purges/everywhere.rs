@@ -65,6 +65,20 @@ fn an_image_goes_from_live_and_deleted_repositories_with_its_detached_attachment
 }
 
 #[test]
+fn the_detached_attachments_of_a_platform_go_unless_the_platform_stays_somewhere() {
+    for (named, is_shared) in [(102, false), (2, false), (102, true)] {
+        let mut registry = with_signed_index();
+        registry.push(3, 105, &[32], Some(100), "");
+        if is_shared {
+            registry.push(4, 100, &[1, 2], None, "alone");
+        }
+
+        registry.purge_everywhere(named).unwrap();
+        assert_eq!(registry.has(3, 105), is_shared, "{named}");
+    }
+}
+
+#[test]
 fn a_layer_takes_all_images_that_contain_it_and_no_others() {
     let mut registry = with_signed_index();
     registry.push(1, 105, &[4, 32], None, "deleted");

@@ -160,21 +160,14 @@ impl Rules {
     /// Adds the document of a namespace to the rules of a policy. It cannot loosen them: one rule is enough to make a tag immutable
     /// or to keep it, and the lower quota counts.
     pub(crate) fn with(&self, namespace: &str, record: wire::Namespace, document: wire::Policy) -> Self {
-        let wire::KeepRules { immutable, retention, quotas, .. } = document.keep.unwrap_or_default();
         let mut rules = self.clone();
+        rules.add_quotas(namespace, &document);
+
+        let wire::KeepRules { immutable, retention, .. } = document.keep.unwrap_or_default();
         rules.applied_mono = self.applied_mono.max(record.applied_mono);
         rules.immutable.extend(immutable);
         rules.retention.extend(retention);
 
-        // The `quota` that an admin gives a namespace replaces that of the policy. The owners can only lower it.
-        let assigned = document.assignment.map(|assignment| assignment.quota_bytes).filter(|bytes| *bytes > 0);
-        let chosen = assigned.or(self.quotas.get(namespace).copied());
-        if let Some(bytes) = chosen.or(self.default_quota) {
-            rules.quotas.insert(namespace.to_owned(), bytes);
-        }
-        for wire::Quota { namespace, bytes } in quotas {
-            rules.quotas.entry(namespace).and_modify(|limit| *limit = bytes.min(*limit)).or_insert(bytes);
-        }
         rules.document = Some(Document {
             namespace: namespace.to_owned(),
             record,
@@ -184,6 +177,18 @@ impl Rules {
             retention_before: self.retention.len(),
         });
         rules
+    }
+
+    /// Adds only the quotas of a namespace. The `quota` that an admin gives it replaces that of the policy, and the owners can only
+    /// lower it.
+    pub(crate) fn add_quotas(&mut self, namespace: &str, document: &wire::Policy) {
+        let assigned = document.assignment.as_ref().map(|assignment| assignment.quota_bytes).filter(|bytes| *bytes > 0);
+        if let Some(bytes) = assigned.or(self.quota(namespace)) {
+            self.quotas.insert(namespace.to_owned(), bytes);
+        }
+        for wire::Quota { namespace, bytes } in document.keep.iter().flat_map(|keep| &keep.quotas) {
+            self.quotas.entry(namespace.clone()).and_modify(|limit| *limit = (*limit).min(*bytes)).or_insert(*bytes);
+        }
     }
 
     /// Version of the namespace's document; 0 if there is none.

@@ -10,6 +10,7 @@ async fn the_settings_have_the_owners_and_the_quota_and_only_admins_change_them(
     site.ok("namespace quota pay 2TiB").await;
     let settings = site.ask("ann", "GetNamespace", json!({"namespace": "pay"})).await;
     assert_eq!(settings["quota"], 2_u64 << 40);
+    assert_eq!(site.node().metric(r#"flotilla_quota_bytes{path="pay"}"#).await as u64, 2 << 40);
     let text = settings["text"].as_str().unwrap();
     assert!(text.contains("owners: [\"ann\"]\nquota: 2TiB\n"), "{text}");
 

@@ -1,18 +1,20 @@
 //! Metrics of garbage collection, retention and quotas from the replicated state. They are read at each scrape, with a bounded
 //! number of entries per queue.
 
-use crate::retention;
-use flotilla_metadata::{Error, MetadataStore};
+use crate::{admin::handlers::namespaces::namespaces_in, auth::Listing, retention};
+use flotilla_metadata::{Error, MetadataStore, View};
 use flotilla_proto::{admin::Queue, wire::metadata::GcMode};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{MetricType, gauge::ConstGauge},
 };
-use std::{fmt, sync::Arc};
+use std::{cmp::Reverse, fmt, sync::Arc};
 
 /// Maximum number of entries of a queue that are counted at a scrape.
 const COUNTED_MAX: usize = 1_000;
+/// Maximum number of quotas that have time series.
+const QUOTAS_MAX: usize = 1_000;
 
 /// Reads the state of garbage collection at each scrape.
 pub(crate) struct StateMetrics {
@@ -33,9 +35,7 @@ impl StateMetrics {
         let look = || {
             let view = self.metadata.view()?;
             let rules = self.rules.of(&view)?;
-            let quota = |(path, limit): (&String, &u64)| Ok((path.clone(), [*limit, view.usage(path)?.bytes]));
-            let quotas: Result<Vec<_>, Error> = rules.quotas().iter().map(quota).collect();
-            Ok::<_, Error>((rules.waits_for_events(&view.cluster()?), quotas?))
+            anyhow::Ok((rules.waits_for_events(&view.cluster()?), fullest_quotas(&view, &rules)?))
         };
         let Ok((waits, quotas)) = look() else { return Ok(()) };
         let help = "1 while retention is waiting for free space in the event feed";
@@ -46,7 +46,10 @@ impl StateMetrics {
             MetricType::Gauge,
         )?)?;
         let families = [
-            ("flotilla_quota_bytes", "Storage quota of each namespace that has one. Labels: `path`"),
+            (
+                "flotilla_quota_bytes",
+                "Storage quota of each namespace that has one; of more than 1,000, only the fullest. Labels: `path`",
+            ),
             ("flotilla_quota_used_bytes", "Storage used by each namespace that has a quota. Labels: `path`"),
         ];
         for (column, (name, help)) in families.into_iter().enumerate() {
@@ -57,6 +60,22 @@ impl StateMetrics {
         }
         Ok(())
     }
+}
+
+/// The limit and the use of each path with a quota, in bytes.
+fn fullest_quotas(view: &View, policy: &retention::Rules) -> anyhow::Result<Vec<(String, [u64; 2])>> {
+    let mut rules = policy.clone();
+    for namespace in namespaces_in(view, &Listing::of_operator().scope())? {
+        rules.add_quotas(&namespace, &view.document(&namespace)?);
+    }
+
+    let mut quotas = Vec::new();
+    for (path, limit) in rules.quotas() {
+        quotas.push((path.clone(), [*limit, view.usage(path)?.bytes]));
+    }
+    quotas.sort_by_key(|(_, [limit, used])| Reverse(u128::from(*used) * 100 / u128::from(*limit).max(1)));
+    quotas.truncate(QUOTAS_MAX);
+    Ok(quotas)
 }
 
 fn gauge(value: u64) -> ConstGauge<i64> {

@@ -284,6 +284,14 @@ async fn a_second_switch_takes_new_images_and_reports_conflicts() {
     let node = &cluster.nodes[0];
     assert_eq!(digest_of(&client.get("/v2/app/manifests/b5").await.unwrap().body), newest);
     assert!(ask_json(node, &["status"]).await["problems"].to_string().contains("1 conflict"));
+
+    let open = "rules: [{repositories: '**', users: $all, rights: [push, delete]}]";
+    crate::access::apply(node, format!("{open}\nimmutable: [{{repositories: app, tags: latest}}]")).await;
+    let refused = node.operate(&["adopt", "again", "app:latest"], flotilla_tests::wait::PATIENCE).await.unwrap();
+    let complaint = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && complaint.contains("app:latest was not adopted"), "{refused:?}");
+
+    crate::access::apply(node, open).await;
     node.ask(&["adopt", "again", "app:latest"]).await;
     assert_eq!(digest_of(&client.get("/v2/app/manifests/latest").await.unwrap().body), newest);
     assert_eq!(ask_json(node, &["adopt", "commit"]).await["committed"], true);

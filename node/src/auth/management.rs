@@ -91,9 +91,13 @@ pub(crate) struct AccessManagement<'a> {
 impl AccessManagement<'_> {
     /// The policy; before the first one, the rules of the configuration in the same form.
     pub(crate) async fn policy(&self) -> Result<access::Policy, Error> {
-        let present = self.present().await?;
+        let mut present = self.present().await?;
         let wire::Policy { version, applied_wall, .. } = present;
-        let text = Document { version: Some(version), ..Document::of_record(present.clone()) }.shown_text(present.text);
+
+        // The author's text is wrong about a rule for `$all` that applies to `$authenticated`.
+        let has_closed_rules = self.access.has_users() && version > 0 && !open_rules::close(&mut present).is_empty();
+        let document = Document { version: Some(version), ..Document::of_record(present.clone()) };
+        let text = if has_closed_rules { document.write() } else { document.shown_text(present.text) };
         let managed_in = Some(self.records.metadata.view()?.managed_settings()?.source).filter(|it| !it.is_empty());
         Ok(access::Policy { version, applied: (version > 0).then_some(Time(applied_wall)), text, managed_in })
     }

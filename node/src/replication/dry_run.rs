@@ -59,6 +59,9 @@ pub(crate) async fn dry_run(rule: ReplicationRule, registry: &Registry) -> anyho
     for pattern in rule.tags.iter().chain(&rule.except).filter(|pattern| *pattern != "*" && !matches_a_tag(pattern)) {
         tally.plan.warnings.push(unmatched_warning(pattern, "tag", tag_pattern::suggestion(pattern, matches_a_tag)));
     }
+    if rule.deletes {
+        tally.plan.warnings.push("the rule also deletes at the target, which this plan does not list".to_owned());
+    }
     Ok(tally.plan)
 }
 

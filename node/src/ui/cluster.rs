@@ -240,7 +240,7 @@ pub(super) fn replication(rule: &Rule, controls: &Markup) -> Markup {
             div.text {
                 p {
                     (rule.direction) " " code { (rule.url) }
-                    @if let Some(compared) = rule.compared { "; last compared " (ago(compared)) }
+                    @if let Some(compared) = rule.compared { "; the last comparison began " (ago(compared)) }
                     @if let Some(oldest) = rule.oldest { "; oldest pending item queued " (ago(oldest)) }
                 }
                 @if let Some(problem) = &rule.problem { p.note.warn { (message(problem)) } }

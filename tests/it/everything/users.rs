@@ -10,7 +10,7 @@ use http::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Time that the nodes get to record a pull: twice the interval that `docs/retention.md` states.
+/// Time that the nodes get to record a pull: twice the interval at which they do.
 pub const RECORDING: Duration = Duration::from_secs(4);
 const PULL_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -37,7 +37,7 @@ async fn what_the_guide_to_the_cache_shows_works() {
     // The name follows from the address, which is another one here.
     let name = format!("  upstreams:\n    - {{name: docker.io, remoteurl: {}}}\n", hub.url());
     let proxy = book.block("proxy").replace("  upstreams:\n", &name);
-    let cache = place.serve(&format!("{proxy}\n{}", book.block("access"))).await;
+    let cache = place.serve(&format!("{proxy}\n{}", book.block("access").replace("library/**", HUB))).await;
 
     // docker cannot reach the real Docker Hub.
     let mut network = Network::new(1).unwrap();

@@ -132,6 +132,13 @@ async fn the_about_tab_is_readable_without_a_quorum() {
 
     let refused = text(site.submit(0, &cookie, "about/shop/api", "version=1&text=My+draft").await, 503);
     assert_has(&refused, &["My draft"]);
+
+    // A script must not take a deletion for done.
+    let references = r#"{"references":["v1"]}"#;
+    site.send("ann", Method::POST, "/api/v1/delete/shop/api", "application/json", references)
+        .await
+        .expect(503)
+        .unwrap();
 }
 
 #[tokio::test]

@@ -53,7 +53,8 @@ pub(crate) enum Account {
     },
     /// Release a username so that another account can use it
     ///
-    /// The next account to log in with this name receives the permissions that the policy grants to the name.
+    /// A name is only released once nothing is granted to it. With `SOURCE:*`, the next account to log in with each name
+    /// receives its permissions.
     #[command(after_help = "flotillactl account release ldap:ann\nflotillactl account release 'oidc:*'")]
     Release {
         /// Username, or `SOURCE:*` for all accounts from an identity source that are not blocked

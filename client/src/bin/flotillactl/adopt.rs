@@ -5,7 +5,7 @@ use crate::{
     output::{count, duration, line, lines},
     verify,
 };
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use clap::Subcommand;
 use flotilla_client::{
     admin,
@@ -13,7 +13,7 @@ use flotilla_client::{
 };
 use flotilla_proto::admin::{
     Verify,
-    adoption::{Adoption, CommitAdoption, GetAdoption, List, Report, ResolveAdoption, RunAdoption, Side},
+    adoption::{Adoption, CommitAdoption, GetAdoption, Kind, List, Report, ResolveAdoption, RunAdoption, Side},
 };
 use std::time::Duration;
 
@@ -68,7 +68,18 @@ pub(crate) async fn run(node: &Node, command: Adopt) -> anyhow::Result<()> {
     match command {
         Adopt::Status => {}
         Adopt::Run => adoption = pass(&asked, true).await?,
-        Adopt::Again { name } => adoption = resolve(&asked, &name, Side::There).await?,
+        Adopt::Again { name } => {
+            adoption = resolve(&asked, &name, Side::There).await?;
+            let is_named = |found: &str| {
+                found.strip_prefix(&name).is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '@']))
+            };
+            if let Some(refused) =
+                adoption.report.findings.iter().find(|it| it.kind != Kind::Note && is_named(&it.name))
+            {
+                let error = anyhow!("{} was not adopted: {}", refused.name, refused.problem);
+                return show(node, &asked, adoption).await.and(Err(error));
+            }
+        }
         Adopt::Keep { name } => adoption = resolve(&asked, &name, Side::Here).await?,
         Adopt::Commit { .. } if adoption.committed => {}
         Adopt::Commit { accept, accept_loss } => {

@@ -96,7 +96,7 @@ fn collection(collection: &Collection) -> anyhow::Result<()> {
         u64::MAX => String::new(),
         limit => format!("; pauses itself at {} (gc.breaker)", size(limit)),
     };
-    line(&format!("removed in 24 hours: {}{limit}", size(collection.day_bytes)))?;
+    line(&format!("counted by the circuit breaker in 24 hours: {}{limit}", size(collection.day_bytes)))?;
     line(&format!("suspect blobs: {}", collection.suspects))?;
     line("")?;
     Table::new(["QUEUE", "WAITING", "DUE", "LATE"]).print(collection.queues.iter().map(|queue| {

@@ -135,9 +135,12 @@ impl Machine<'_> {
         let is_confirmation = target.as_ref().is_some_and(|target| before.is_some() && target.id == expected_id);
         if is_confirmation && levels::WEBHOOK_CONFIRMATIONS.applies(&self.cluster) {
             // Apply must not compare secrets, because a backup has none.
-            let has_new_user = before.as_ref().map(|it| &it.added_by) != target.as_ref().map(|it| &it.added_by);
-            let verb = if has_new_user { "confirmed" } else { "changed" };
-            self.record_settings(namespace, format!("{verb} the webhook {name}"))?;
+            let summary = match before.as_ref().zip(target.as_ref()) {
+                Some((old, new)) if old.origin != new.origin => format!("changed the webhook {name} to {}", new.origin),
+                Some((old, new)) if old.added_by != new.added_by => format!("confirmed or changed the webhook {name}"),
+                _ => format!("changed the webhook {name}"),
+            };
+            self.record_settings(namespace, summary)?;
             self.put(&record, &wire::Webhook { target: target.clone(), ..stored })?;
         } else if let Some(target) = target {
             self.record_settings(namespace, format!("added the webhook {name} to {}", target.origin))?;

@@ -274,9 +274,15 @@ impl<'a> Call<'a> {
                     ("undelete", self.web.admin.call_from_route(user, Invocation::of(request)).await.map(drop))
                 }
             };
-            let error = result.err().map(|error| Failure::of(&http_error(error, Obstacle::to_string)));
+            let result = result.map_err(|error| http_error(error, Obstacle::to_string));
+            let error = result.as_ref().err().map(Failure::of);
             let status = error.as_ref().map_or(StatusCode::OK, |failure| failure.status);
             self.audit(Act { event, status, repository: Some(name), reference: Some(&selected.reference), auth }).await;
+
+            // An outage before the first change is a failure of the whole request.
+            if outcomes.is_empty() && status.is_server_error() {
+                result?;
+            }
             outcomes.push(Outcome { reference, error });
         }
         Ok(outcomes)

@@ -199,7 +199,7 @@ async fn a_registry_that_gains_auth_is_closed_whatever_policy_it_had() {
     let registry = Registry::start().await;
     let node = &registry.cluster.nodes[0];
     let with_retention = node.ask(&["policy", "get"]).await + "retention: [{repositories: ['**'], untagged: 30d}]\n";
-    apply(node, with_retention).await;
+    apply(node, with_retention.clone()).await;
 
     let file = registry.cluster.dir().join("users");
     fs::write(&file, format!("ann:{}\n", bcrypt::hash("secret", 4).unwrap())).unwrap();
@@ -209,9 +209,11 @@ async fn a_registry_that_gains_auth_is_closed_whatever_policy_it_had() {
     let node = &registry.cluster.nodes[0];
     assert!(may_pull(node, &basic("ann", "secret")).await);
     node.wait_log("applies to `$authenticated` instead of `$all`").await;
+    let shown = node.ask(&["policy", "get"]).await;
+    assert!(shown.contains("$authenticated") && !shown.contains("$all"), "{shown}");
 
     // An edit of the old file does not open it again.
-    fs::write(&file, node.ask(&["policy", "get"]).await + "contact: ann\n").unwrap();
+    fs::write(&file, with_retention.replace("version: 0", "version: 1") + "contact: ann\n").unwrap();
     let refused = node.operate(&["policy", "apply", &file.display().to_string()], LIMIT).await.unwrap();
     let message = String::from_utf8([refused.stdout, refused.stderr].concat()).unwrap();
     assert!(!refused.status.success() && message.contains("write `$authenticated`"), "{message}");

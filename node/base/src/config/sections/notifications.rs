@@ -139,7 +139,10 @@ impl Loader {
             let Some(mut endpoint) = self.endpoint(&path) else { continue };
             if endpoints.iter().any(|other| other.name == endpoint.name) {
                 endpoint.name = other_name(&endpoint, &endpoints);
-                let text = format!("has the name of another endpoint, so it is called `{}`: set `name`", endpoint.name);
+                let text = format!(
+                    "has the name of another endpoint, so it is called `{}`: set `name` to that, or it loses its undelivered events when the other one is removed",
+                    endpoint.name
+                );
                 self.warn(&path, text);
             }
             endpoints.push(endpoint);

@@ -4270,6 +4270,9 @@ components:
       additionalProperties: false
       description: Removes images from the pull-through cache.
       properties:
+        force:
+          description: Also if images are reported as running. The upstream may no longer have them.
+          type: boolean
         name:
           description: Name of an upstream or an image; `None` for all.
           type:
@@ -4304,6 +4307,9 @@ components:
       additionalProperties: false
       description: Deletes a repository for good. If no repository has the name, it removes those of this name from the trash.
       properties:
+        force:
+          description: Also if its images are reported as running.
+          type: boolean
         name:
           description: Its name.
           type: string
@@ -5683,7 +5689,10 @@ components:
         description: Become the home at once.
         type: string
       - const: forget
-        description: Remove the pairing.
+        description: Remove the pairing, unless this site has taken over.
+        type: string
+      - const: discard
+        description: Remove the pairing in any case. If the rule still runs, the other site becomes the home again.
         type: string
     SiteRole:
       description: The role of this cluster in a replication rule with another Flotilla.

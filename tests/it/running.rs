@@ -71,12 +71,18 @@ async fn the_images_of_a_file_outlast_retention_until_they_leave_it() {
     place.sh(&format!("echo app:by-tag | {REPORT} --file -")).await.unwrap();
     wait_for_tags(node, &["by-tag"]).await;
 
+    let purge = node.operate(&["repository", "delete", "--purge", "app"], PATIENCE).await.unwrap();
+    assert!(String::from_utf8_lossy(&purge.stderr).contains("images of app run in web-1"), "{purge:?}");
+    wait_for_tags(node, &["by-tag"]).await;
+
     for (robot, allow, reason) in
         [("puller", "**:pull", "needs the permission `report`"), ("other", "**:report", "409")]
     {
         create_robot(node, &place, robot, allow).await;
         fails(&place, &format!("{} --file images", REPORT.replace("prod", robot)), reason).await;
     }
+    node.ask(&["repository", "delete", "--purge", "--force", "app"]).await;
+    assert_eq!(node.client().send(http::Method::GET, "/v2/app/tags/list").await.unwrap().status, 404);
 }
 
 #[tokio::test]

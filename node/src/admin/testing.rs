@@ -62,7 +62,7 @@ impl TestOperator {
     }
 
     pub(crate) async fn purge_repository(&self, name: &str) -> Result<(), Error> {
-        self.run(PurgeRepository { name: name.to_owned() }).await
+        self.run(PurgeRepository { name: name.to_owned(), force: false }).await
     }
 
     pub(crate) async fn set_mode(&self, mode: &str, reason: &str) -> Result<Collection, Error> {

@@ -28,6 +28,10 @@ pub(crate) enum Obstacle {
     #[error("{running}: stop them first, or add --force")]
     ImagesRunning { running: String },
     #[error(
+        "{running}, and the cache may have the last copy: stop them first, or run `flotillactl proxy purge --force`"
+    )]
+    CachedImagesRunning { running: String },
+    #[error(
         "retention would remove {now} now and {later} later, which needs a confirmation: preview it again, or run \
          `flotillactl namespace plan` and add its `--remove`"
     )]
@@ -88,9 +92,10 @@ impl Obstacle {
             Self::NoOwner(_) | Self::InvalidSecretLife => Refused::Invalid,
             Self::SecretLifeTooLong { .. } => Refused::Denied,
             Self::NamespaceNeedsPolicy | Self::RobotNeedsPolicy => Refused::Conflict,
-            Self::ImagesRunning { .. } | Self::UnconfirmedRemovals { .. } | Self::UnconfirmedPolicyRemovals { .. } => {
-                Refused::Unconfirmed
-            }
+            Self::ImagesRunning { .. }
+            | Self::CachedImagesRunning { .. }
+            | Self::UnconfirmedRemovals { .. }
+            | Self::UnconfirmedPolicyRemovals { .. } => Refused::Unconfirmed,
             Self::PlanChanged | Self::PolicyReplaced(_) => Refused::Outdated,
             Self::UserNameHeld { .. } | Self::TagTaken { .. } | Self::RepositoryNameInUse(_) => Refused::AlreadyExists,
             Self::UserNameBlocked(_) => Refused::Conflict,

@@ -1,10 +1,13 @@
 //! Requests of operators.
 
 use super::{Error, Found, Place, Proxy};
-use crate::{auth::Grant, registry};
+use crate::{
+    auth::{Grant, Obstacle},
+    registry,
+};
 use flotilla_metadata::RequestInfo;
 use flotilla_proto::{
-    admin::{CacheStatus, Purged, Refused, UpstreamStatus},
+    admin::{CacheStatus, Purged, Refused, UpstreamStatus, requests::PurgeProxy},
     oci::{Digest, Reference, Tag},
     wire::metadata as wire,
 };
@@ -52,7 +55,8 @@ impl Proxy {
     }
 
     /// Removes the cached images of an upstream, a single one, or all.
-    pub(crate) async fn purge(&self, name: Option<&str>, request: Option<RequestInfo>) -> anyhow::Result<Purged> {
+    pub(crate) async fn purge(&self, purge: &PurgeProxy, request: Option<RequestInfo>) -> anyhow::Result<Purged> {
+        let name = purge.name.as_deref();
         let (upstreams, names, metadata) = (&self.0.upstreams, &self.0.names, &self.0.parts.metadata);
         let image =
             match name.filter(|name| upstreams.iter().all(|upstream| *upstream.name != **name)) {
@@ -71,8 +75,15 @@ impl Proxy {
                 names.each_cached(&view, at, |repository| found.push(repository))?;
             }
         }
-        drop(view);
         found.retain(|repository| image.as_ref().is_none_or(|image| image.as_str() == repository.name));
+
+        for repository in found.iter().filter(|_| !purge.force) {
+            if let Some(running) = view.running_images_of(&repository.name)? {
+                return Err(Obstacle::CachedImagesRunning { running }.into());
+            }
+        }
+        drop(view);
+
         let mut purged = Purged::default();
         for wire::Repository { name, bytes, .. } in found {
             match self.0.parts.registry.delete_repository(&Grant::of_operator(name.parse()?, request.clone())).await {

@@ -157,7 +157,14 @@ pub(crate) async fn cancel_moves(sites: &Sites) -> Result<(), Error> {
 pub(crate) async fn steer(sites: &Sites, SteerSite { rule, order }: SteerSite) -> Result<Site, Error> {
     let pairing = find(&sites.registry().metadata().view()?, &rule)?;
     let mono = sites.registry().metadata().view()?.mono()?;
-    if order == SiteOrder::Forget {
+    if order == SiteOrder::Forget && is_home(&pairing) && !is_own(&pairing) {
+        return Err(Error::Conflict(
+            "this site has taken over, and the other one would become the home again if its rule returns: remove the rule \
+             there, and add --force"
+                .to_owned(),
+        ));
+    }
+    if matches!(order, SiteOrder::Forget | SiteOrder::Discard) {
         sites.forget_pairing(pairing.clone()).await?;
         return Ok(site(pairing, mono));
     }

@@ -47,6 +47,9 @@ pub(crate) fn obstacle(obstacle: &Obstacle) -> String {
         Obstacle::ImagesRunning { running } => {
             format!("{running}; stop them first, or select “Delete even if images are running”")
         }
+        Obstacle::CachedImagesRunning { running } => {
+            format!("{running}, and the cache may have the last copy; stop them first")
+        }
         Obstacle::PlanChanged => {
             "the namespace has changed since the preview, so nothing was applied; review the new preview below"
                 .to_owned()

@@ -104,8 +104,10 @@ pub enum SiteOrder {
     TakeOver,
     /// Become the home at once.
     Force,
-    /// Remove the pairing.
+    /// Remove the pairing, unless this site has taken over.
     Forget,
+    /// Remove the pairing in any case. If the rule still runs, the other site becomes the home again.
+    Discard,
 }
 
 /// Accepts a pairing from an earlier release whose account may not pair sites.

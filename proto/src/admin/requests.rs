@@ -508,6 +508,9 @@ pub struct PurgeProxy {
     /// Name of an upstream or an image; `None` for all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// Also if images are reported as running. The upstream may no longer have them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// Moves a cached tag to its present image at the upstream, without waiting for `proxy.minage`. The answer is the digest.

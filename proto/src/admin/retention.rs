@@ -202,6 +202,9 @@ pub struct Used {
 pub struct PurgeRepository {
     /// Its name.
     pub name: String,
+    /// Also if its images are reported as running.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// Restores the repository of a name that was deleted last.

@@ -111,6 +111,8 @@ async fn without_failover_no_push_is_refused_and_no_replica_gains_power_over_its
     east.client().push_image("app", "east", "east").await.unwrap();
     until_rule(&east.nodes[0], "a stop", |rule| rule["problem"].to_string().contains("has taken over")).await;
     assert_eq!([names(&east.client(), "app").await, names(&west.client(), "app").await], [["east"], ["west"]]);
-    west.nodes[0].ask(&["replication", "forget", "west"]).await;
+    let refused = west.nodes[0].operate(&["replication", "forget", "west"], LIMIT).await.unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("has taken over"), "{refused:?}");
+    west.nodes[0].ask(&["replication", "forget", "west", "--force"]).await;
     until_names(&west.client(), "app", &["east", "west"]).await;
 }

@@ -26,6 +26,9 @@ pub(crate) enum Proxy {
     Purge {
         /// Upstream registry (ghcr.io) or image name (ghcr.io/org/app). If omitted, all cached images are removed
         name: Option<String>,
+        /// Also remove images that are reported as running; the upstream may no longer have them
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -36,7 +39,7 @@ pub(crate) async fn run(node: &Node, command: Proxy) -> anyhow::Result<()> {
             let digest = node.open()?.ask(AcceptTag { image: image.clone() }).await?;
             node.show(&digest, |digest| output::line(&format!("{image} is {digest}")))
         }
-        Proxy::Purge { name } => node.show(&node.open()?.ask(PurgeProxy { name }).await?, purged),
+        Proxy::Purge { name, force } => node.show(&node.open()?.ask(PurgeProxy { name, force }).await?, purged),
     }
 }
 

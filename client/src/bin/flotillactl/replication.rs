@@ -57,6 +57,9 @@ pub(crate) enum Replication {
     Forget {
         /// Replication rule name
         rule: String,
+        /// Also if this site has taken over; the other site becomes the home again if its rule returns
+        #[arg(long)]
+        force: bool,
     },
     /// Pause a replication rule; changes are queued until you resume it
     #[command(after_help = "flotillactl replication pause west")]
@@ -101,14 +104,10 @@ pub(crate) async fn run(node: &Node, command: Replication) -> anyhow::Result<Exi
             node.show(&site, |site| line(&format!("{} is confirmed", site.id)))?;
             return Ok(ExitCode::SUCCESS);
         }
-        Replication::Forget { rule } => {
-            let site = node.open()?.ask(SteerSite { rule, order: SiteOrder::Forget }).await?;
+        Replication::Forget { rule, force } => {
+            let order = if force { SiteOrder::Discard } else { SiteOrder::Forget };
+            let site = node.open()?.ask(SteerSite { rule, order }).await?;
             node.show(&site, |site| line(&format!("{} is forgotten; it returns if its rule still runs", site.id)))?;
-            if site.role == "home" && site.account.is_some() {
-                output::complain(
-                    "this site had taken over. If the rule returns, the other site may become the home again: remove the rule there",
-                );
-            }
             return Ok(ExitCode::SUCCESS);
         }
         Replication::Status { all: lists_all } => {
@@ -190,8 +189,10 @@ fn status(all: &replication::Replication) -> anyhow::Result<()> {
     }
     for rule in &all.rules {
         line(&format!("{}, {} {}: {}", rule.name, rule.direction, rule.url, rule.state()))?;
-        let compared = rule.compared.map_or_else(|| "never".to_owned(), |at| ago(at.0));
-        line(&format!("  compared {compared}; lag {} s", rule.lag_seconds))?;
+        let compared = rule
+            .compared
+            .map_or_else(|| "not compared yet".to_owned(), |at| format!("the last comparison began {}", ago(at.0)));
+        line(&format!("  {compared}; lag {} s", rule.lag_seconds))?;
         output::lines("  problem: ", rule.problem.as_slice())?;
         for item in &rule.items {
             line(&format!("  {:<8}  {}: {}", item.state, item.name, item.reason))?;

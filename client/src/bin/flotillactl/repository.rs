@@ -63,6 +63,9 @@ pub(crate) enum Repository {
         /// Delete the repository permanently; if no repository has this name, remove it from the trash
         #[arg(long)]
         purge: bool,
+        /// With --purge: also if its images are reported as running
+        #[arg(long, requires = "purge")]
+        force: bool,
     },
     /// Show or set a repository's description
     #[command(
@@ -110,7 +113,9 @@ pub(crate) async fn run(node: &Node, command: Repository) -> anyhow::Result<()> 
                 output::line(&format!("{} would be deleted{how}", describe(&found)))
             })
         }
-        Repository::Delete { name: text, yes, purge, .. } => delete(node, name(&text)?.to_string(), yes, purge).await,
+        Repository::Delete { name: text, yes, purge, force, .. } => {
+            delete(node, name(&text)?.to_string(), yes, purge, force).await
+        }
         Repository::Describe { name: text, file } => {
             let asked = node.open()?;
             let repository = name(&text)?.to_string();
@@ -155,7 +160,7 @@ async fn content(node: &admin::Node, name: &str) -> Result<browse::Repository, a
     Ok(node.ask(ListImages { repository: name.to_owned(), ..ListImages::default() }).await?.repository)
 }
 
-async fn delete(node: &Node, name: String, yes: bool, purge: bool) -> anyhow::Result<()> {
+async fn delete(node: &Node, name: String, yes: bool, purge: bool, force: bool) -> anyhow::Result<()> {
     let asked = node.open()?;
     let mut expected = None;
     if !yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
@@ -174,9 +179,7 @@ async fn delete(node: &Node, name: String, yes: bool, purge: bool) -> anyhow::Re
         ensure!(agrees(&format!("Delete {what}?{warning}"))?, "nothing was deleted");
     }
     if purge {
-        let mut request = PurgeRepository::default();
-        request.name.clone_from(&name);
-        asked.ask(request).await?;
+        asked.ask(PurgeRepository { name: name.clone(), force }).await?;
     } else {
         asked.ask(DeleteRepository { name: name.clone(), expected }).await?;
     }

@@ -24,12 +24,20 @@ impl View {
         })
     }
 
-    /// The sources of the first `limit` reported references of a repository, each once.
-    pub fn sources_in(&self, repository: &str, limit: usize) -> Result<Vec<String>, Error> {
+    /// The sources of the first reported references of a repository, each once.
+    pub fn sources_in(&self, repository: &str) -> Result<Vec<String>, Error> {
+        const REFERENCES_READ_MAX: usize = 100;
         let source = |fields: &[u8]| Some(text(fields)?.split_once('\0')?.1.to_owned());
-        let mut sources = self.page(Table::Running, &[repository.as_bytes(), b"\0"], None, limit, source)?;
+        let mut sources =
+            self.page(Table::Running, &[repository.as_bytes(), b"\0"], None, REFERENCES_READ_MAX, source)?;
         sources.sort();
         sources.dedup();
         Ok(sources)
+    }
+
+    /// Says where images of a repository run, if any are reported.
+    pub fn running_images_of(&self, repository: &str) -> Result<Option<String>, Error> {
+        let sources = self.sources_in(repository)?;
+        Ok((!sources.is_empty()).then(|| format!("images of {repository} run in {}", sources.join(", "))))
     }
 }

@@ -2,7 +2,6 @@
 //! repositories.
 
 use super::prelude::*;
-use super::trash::REPORTED_MAX;
 use crate::{
     admin::names::{self, repository_name},
     auth::{
@@ -158,9 +157,8 @@ fn survey(registry: &Registry, folder: &str) -> Result<Content> {
             ensure_deletable(registry, &view, repository)?;
             let name = &repository.name;
             content.repositories.push(name.clone());
-            let sources = view.sources_in(name, REPORTED_MAX)?;
-            if !sources.is_empty() && content.running.len() < LISTED_MAX {
-                content.running.push(format!("images of {name} run in {}", sources.join(", ")));
+            if content.running.len() < LISTED_MAX {
+                content.running.extend(view.running_images_of(name)?);
             }
             if content.changes.len() < LISTED_MAX {
                 content.changes.push(Change::removes(format!(

@@ -22,7 +22,7 @@ impl Handler for PurgeProxy {
     });
 
     async fn run(self, context: &Context) -> Result<Purged> {
-        Ok(context.proxy()?.purge(self.name.as_deref(), Some(context.request())).await?)
+        Ok(context.proxy()?.purge(&self, Some(context.request())).await?)
     }
 }
 

@@ -63,7 +63,7 @@ impl Handler for SteerSite {
         let mode = match request.order {
             SiteOrder::TakeOver => "takeover",
             SiteOrder::Force => "forced takeover",
-            SiteOrder::Forget => "forget",
+            SiteOrder::Forget | SiteOrder::Discard => "forget",
         };
         replication_event(mode, Some(&request.rule))
     });

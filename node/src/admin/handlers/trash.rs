@@ -24,8 +24,6 @@ use tracing::info;
 
 /// Maximum number of repositories in an answer.
 const LISTED_MAX: usize = 10_000;
-/// Number of the reported references of a repository whose sources are named.
-pub(super) const REPORTED_MAX: usize = 100;
 
 impl Handler for GetTrash {
     const PERMISSIONS: &[Requirement<Self>] = permissions![Login, FormerImages(repository)];
@@ -84,12 +82,20 @@ impl Handler for DeleteRepository {
 
     async fn run(self, context: &Context) -> Result<()> {
         let grant = context.grant_for_existing(&self.name).await?;
-        if let Some(expected) = self.expected
-            && let Some(found) = context.metadata().view()?.repository(grant.repository())?
-            && expected != (RepositoryContent { tags: found.tags, size: found.bytes, pushed: Time(found.pushed_wall) })
-        {
-            return Err(Obstacle::RepositoryChanged(self.name).into());
+        let view = context.metadata().view()?;
+        if let Some(found) = view.repository(grant.repository())? {
+            let content = RepositoryContent { tags: found.tags, size: found.bytes, pushed: Time(found.pushed_wall) };
+            if self.expected.is_some_and(|expected| expected != content) {
+                return Err(Obstacle::RepositoryChanged(self.name).into());
+            }
+            // A cached repository has no trash.
+            if found.cached
+                && let Some(running) = view.running_images_of(grant.repository().as_str())?
+            {
+                return Err(Obstacle::CachedImagesRunning { running }.into());
+            }
         }
+        drop(view);
 
         context.registry().delete_repository(&grant).await?;
         info!("{} deleted the repository {}", context.who(), self.name);
@@ -103,7 +109,14 @@ impl Handler for PurgeRepository {
         Effect::Changes(|request| AuditEvent::about("repository", "purge").repository(&request.name).deletion());
 
     async fn run(self, context: &Context) -> Result<()> {
-        context.registry().purge_repository(&context.grant(repository_name(&self.name)?)?).await?;
+        let grant = context.grant(repository_name(&self.name)?)?;
+        if !self.force
+            && let Some(running) = context.registry().view().await?.running_images_of(&self.name)?
+        {
+            return Err(Obstacle::ImagesRunning { running }.into());
+        }
+
+        context.registry().purge_repository(&grant).await?;
         info!("{} deleted the repository {} for good", context.who(), self.name);
         Ok(())
     }
@@ -171,7 +184,7 @@ impl Handler for ListDeletedRepositories {
         let describe = |record: wire::Repository| {
             let trashed = record.trashed.unwrap_or_default();
             Ok(DeletedRepository {
-                runs: view.sources_in(&record.name, REPORTED_MAX)?,
+                runs: view.sources_in(&record.name)?,
                 name: record.name,
                 tags: record.tags,
                 size: record.bytes,

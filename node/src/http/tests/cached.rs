@@ -579,8 +579,25 @@ async fn a_report_protects_the_cached_images_of_short_and_full_names() {
         .unwrap();
     let view = world.cache.registries[0].metadata().view().unwrap();
     for name in ["library/nginx", "org/app", "redis"] {
-        assert_eq!(view.sources_in(&format!("{}/{name}", world.prefix), 1).unwrap(), ["host"], "{name}");
+        assert_eq!(view.sources_in(&format!("{}/{name}", world.prefix)).unwrap(), ["host"], "{name}");
     }
+}
+
+#[tokio::test]
+async fn a_running_image_is_purged_from_the_cache_only_by_force() {
+    use flotilla_proto::admin::{requests::PurgeProxy, running::Report};
+
+    let world = World::start(1, "").await;
+    world.upstream.push_image("team/app", "v1", b"layer").await;
+    world.pull("team/app", b"layer").await;
+    let report = Report { images: vec!["team/app:v1".to_owned()], ..Default::default() };
+    let running = crate::retention::running::RunningImages::of(&world.cache.registries[0]);
+    running.report("host", "robot:host", crate::auth::Listing::of_operator().scope(), report).await.unwrap();
+
+    let refused = world.proxies[0].purge(&PurgeProxy::default(), None).await.unwrap_err();
+    assert!(refused.to_string().contains("team/app run in host"), "{refused}");
+    let purged = world.proxies[0].purge(&PurgeProxy { name: None, force: true }, None).await.unwrap();
+    assert_eq!(purged.repositories, 1);
 }
 
 #[tokio::test]

@@ -220,7 +220,7 @@ impl Page<'_> {
         let mut error = None;
         if self.is_post {
             // Without a name, this would empty the whole cache.
-            match self.ask(PurgeProxy { name: Some(self.optional("name").ok_or(INCOMPLETE)?) }).await {
+            match self.ask(PurgeProxy { name: Some(self.optional("name").ok_or(INCOMPLETE)?), force: false }).await {
                 Ok(_) => return Ok(self.go_to(&Section::Cache.path())),
                 Err(refusal) => error = Some(refusal),
             }

@@ -3205,6 +3205,9 @@ components:
       additionalProperties: false
       description: Removes images from the pull-through cache.
       properties:
+        force:
+          description: Also if images are reported as running. The upstream may no longer have them.
+          type: boolean
         name:
           description: Name of an upstream or an image; `None` for all.
           type:
@@ -3239,6 +3242,9 @@ components:
       additionalProperties: false
       description: Deletes a repository for good. If no repository has the name, it removes those of this name from the trash.
       properties:
+        force:
+          description: Also if its images are reported as running.
+          type: boolean
         name:
           description: Its name.
           type: string
@@ -4163,7 +4169,10 @@ components:
         description: Become the home at once.
         type: string
       - const: forget
-        description: Remove the pairing.
+        description: Remove the pairing, unless this site has taken over.
+        type: string
+      - const: discard
+        description: Remove the pairing in any case. If the rule still runs, the other site becomes the home again.
         type: string
     Source:
       description: A cluster or host that reports its images.

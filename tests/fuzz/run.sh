@@ -13,7 +13,7 @@ case "${1:-}" in
 [0-9]*) limit=-max_total_time=$1; shift ;;
 esac
 targets=("$@")
-[ $# -gt 0 ] || targets=(manifest config endpoint range query grammar units pattern harbor_users blocks)
+[ $# -gt 0 ] || targets=(manifest config endpoint range query grammar units pattern harbor_users blocks text environment versions yaml_lines)
 for target in "${targets[@]}"; do
     [ -f "src/bin/$target.rs" ] || { echo "no target $target" >&2; exit 2; }
 done

@@ -343,6 +343,12 @@ mod tests {
         assert_eq!(start.elapsed(), Duration::ZERO);
         users.verify("ann", "one", attacker).await.unwrap();
         assert!(start.elapsed() > Duration::from_secs(2));
+
+        // A full queue does not tell the right guess from the wrong ones either.
+        users.checks.delays.succeeded("ann");
+        let take_place = || users.checks.waiting.try_take(&"".into(), flotilla_base::limits::Class::Pull, 1);
+        let _places = Vec::from_iter(std::iter::from_fn(take_place));
+        assert_eq!(users.verify("ann", "one", Some([203, 0, 113, 1].into())).await, Err(NotVerified::Busy));
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 //!
 //! Verified passwords are remembered as keyed hashes, because a pull would otherwise compute the slow one about twenty times. It
 //! runs outside the async threads, with limited parallelism. Failed attempts of a user delay the next ones. A remembered password
-//! skips that delay only for a network that has already used it; otherwise a right guess would be answered at once.
+//! skips that delay and the queue only for a network that has already used it; otherwise a right guess would be answered at once.
 //!
 //! The addresses from which attempts come take turns, and none gets all places in the queue. Behind a load balancer that is not in
 //! `http.trustedproxies`, all clients count as one.
@@ -18,7 +18,7 @@ use tokio::{
     time::Instant,
 };
 
-/// Time without use after which a remembered password must be verified again. Remembered passwords need no place in the queue, so
+/// Time without use after which a remembered password must be verified again. Its known clients need no place in the queue, so
 /// that an attacker who fills it with guesses does not lock out active users. A change of the user's hash has effect at once.
 pub(super) const REMEMBERED: Duration = Duration::from_secs(12 * 3600);
 /// Maximum number of remembered passwords.
@@ -82,23 +82,26 @@ impl PasswordChecks {
     ) -> Result<(), NotVerified> {
         // With the hash, so that a new one makes the node forget the password.
         let key = fingerprint(&self.key, &[user, password, hash]);
-        let matches = self.remembered(key);
+        let verdict = self.remembered(key);
         let known_client = (key, client.map(network_of).or_else(Pass::current_network));
-        if let Some(matches) = matches.get() {
-            matches.then_some(()).ok_or(NotVerified::Wrong)?;
-            if self.known_clients.get(&known_client).is_none() {
-                self.delays.wait(user, client).await?;
-                self.known_clients.insert(known_client, ());
-            }
+        if verdict.get() == Some(&true) && self.known_clients.get(&known_client).is_some() {
             return Ok(());
         }
 
         let sender = Pass::current_sender();
         let _asks = self.asking.try_take(&sender, Class::Pull, 1).ok_or(NotVerified::Busy)?;
+        let get_in_line = || async {
+            self.delays.wait(user, client).await?;
+            self.waiting.try_take(&sender, Class::Pull, 1).ok_or(NotVerified::Busy)
+        };
+        if verdict.get() == Some(&true) {
+            // It needs no hash, but must be delayed and refused exactly when a wrong guess would be.
+            drop(get_in_line().await?);
+        }
+
         // Concurrent requests with the same password, such as the many requests of one pull, share one attempt and its place.
         let attempt = || async {
-            self.delays.wait(user, client).await?;
-            let _place = self.waiting.try_take(&sender, Class::Pull, 1).ok_or(NotVerified::Busy)?;
+            let _place = get_in_line().await?;
             let new_queue = || Ok::<_, Infallible>(Arc::new(Semaphore::new(self.parallel)));
             let Ok(queue) = self.queues.get_or_insert_with(&sender, new_queue);
             let _next_of_sender = queue.acquire().await.expect("the semaphore is never closed");
@@ -117,8 +120,7 @@ impl PasswordChecks {
             Ok(matches)
         };
 
-        let matches = *matches.get_or_try_init(attempt).await?;
-        if !matches {
+        if !*verdict.get_or_try_init(attempt).await? {
             self.verified.lock().remove(&key);
             return Err(NotVerified::Wrong);
         }

@@ -12,6 +12,9 @@ extern crate self as flotilla_proto;
 #[path = "../../../client/src/text.rs"]
 pub mod text;
 
+#[path = "../../../client/src/words.rs"]
+pub mod words;
+
 #[path = "../../../proto/src/oci/mod.rs"]
 pub mod oci;
 
@@ -28,6 +31,8 @@ mod stubs;
 use stubs::{ByteStream, checksums, folder, http, tree};
 pub use stubs::{admin, harbor, metadata, wire};
 
+#[path = "../../../client/src/bin/flotillactl/prepare/environment.rs"]
+mod client_environment;
 #[path = "../../../client/src/harbor/translate/patterns.rs"]
 mod client_harbor_patterns;
 #[path = "../../../client/src/bin/flotillactl/migrate/secrets.rs"]
@@ -55,11 +60,16 @@ pub mod node_query;
 /// Under test: `node/src/http/range.rs`.
 #[path = "../../../node/src/http/range.rs"]
 pub mod node_range;
+#[path = "../../../node/src/replication/versions.rs"]
+mod node_versions;
+#[path = "../../../node/src/config_files/lines.rs"]
+mod node_yaml_lines;
 
 pub mod blocks;
 #[path = "config.rs"]
 pub mod config_target;
 pub mod endpoint;
+pub mod environment;
 pub mod grammar;
 pub mod harbor_users;
 mod json;
@@ -68,5 +78,9 @@ pub mod manifest;
 pub mod pattern_target;
 pub mod query;
 pub mod range;
+#[path = "text.rs"]
+pub mod text_target;
 #[path = "units.rs"]
 pub mod units_target;
+pub mod versions;
+pub mod yaml_lines;

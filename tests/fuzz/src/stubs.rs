@@ -6,6 +6,11 @@ pub mod admin {
     pub mod access {
         #[derive(Debug, PartialEq)]
         pub struct Password(pub String);
+
+        pub struct ValidationError {
+            pub place: String,
+            pub problem: String,
+        }
     }
 }
 

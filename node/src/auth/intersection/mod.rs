@@ -90,7 +90,7 @@ impl Permissions {
             let theirs = other.record(namespace).unwrap_or(&absent);
             let is_allowed = |permission: &Permission<'_>| permission.is_given_by(&other_rules, theirs);
             record.rules = select(&record.rules, &self.policy.groups, &theirs.rules, &is_allowed);
-            trust::intersect(record, theirs, &other.policy);
+            trust::intersect(record, theirs);
         }
 
         // Then it gets the narrower rules that have replaced its own, such as one for `pay/api` instead of `pay/**`.

@@ -154,24 +154,36 @@ fn a_robot_keeps_the_secrets_and_permissions_of_both_records() {
 
 #[test]
 fn a_withdrawn_signer_or_exception_does_not_return() {
-    let [leaked, new] = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap().public_key_pem());
+    let [old, new] = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap().public_key_pem());
     let exception =
         json!({"repositories": ["pay/**"], "finding": "CVE-2026-1", "until": "2030-01-01", "reason": "unused"});
-    let state = |key: &str, exceptions: &[&Value]| {
-        let rule = json!({"repositories": ["pay/**"], "severity": "high", "signedby": ["release"]});
-        let policy = json!({"rules": [], "keys": {"release": key}, "trust": [rule], "exceptions": exceptions});
-        permissions(&policy.to_string(), "rules: []")
+    let state = |first_key: &str, signers_of_pay: &[&str], exceptions: &[&Value]| {
+        let rules = [
+            json!({"repositories": ["pay/**"], "severity": "high", "signedby": signers_of_pay}),
+            json!({"repositories": ["web/**"], "signedby": ["second"]}),
+        ];
+        let keys = json!({"first": first_key, "second": new});
+        permissions(
+            &json!({"rules": [], "keys": keys, "trust": rules, "exceptions": exceptions}).to_string(),
+            "rules: []",
+        )
     };
     let trust = |permissions: &Permissions| permissions.policy.trust.clone().unwrap();
-    let (before, after) = (state(&leaked, &[&exception]), state(&new, &[]));
+    let signers =
+        |own, other| Vec::from_iter(trust(&intersection(own, other)).rules.iter().map(|it| it.signed_by.join(",")));
 
-    let restored = trust(&intersection(&before, &after));
-    assert!(restored.exceptions.is_empty());
-    assert_eq!(restored.rules[0].signed_by, ["release"]);
-    assert!(![trust(&before), trust(&after)].iter().any(|state| state.keys == restored.keys));
+    let only_old = state(&old, &["first"], &[&exception]);
+    let both = state(&old, &["first", "second"], &[]);
+    let old_is_unused = state(&old, &["second"], &[]);
+    let old_is_replaced = state(&new, &["first"], &[]);
+    assert_eq!(signers(&both, &old_is_unused), ["second", "second"]);
+    assert_eq!(signers(&only_old, &old_is_replaced), ["revoked", "second"]);
+    assert_eq!(signers(&only_old, &both), ["first", "second"]);
+    assert!(trust(&intersection(&only_old, &both)).exceptions.is_empty());
 
-    // Neither an equal state nor one without trust rules has withdrawn anything.
-    for other in [&before, &permissions("rules: []", "rules: []")] {
-        assert_eq!(trust(&intersection(&before, other)), trust(&before));
+    // A standby repeats the intersection, and must come to rest.
+    assert!(intersection(&only_old, &old_is_replaced).intersect(&old_is_replaced).is_empty());
+    for other in [&only_old, &permissions("rules: []", "rules: []")] {
+        assert_eq!(trust(&intersection(&only_old, other)), trust(&only_old));
     }
 }

@@ -13,7 +13,7 @@ use flotilla_proto::{
     metadata::MINIMUM_LEVEL,
 };
 
-/// What the steps depend on, apart from the configuration.
+/// What the steps depend on, apart from the configuration. The default triggers none of them.
 #[derive(Default)]
 struct ClusterFacts {
     is_below_minimum_level: bool,
@@ -36,7 +36,9 @@ pub(super) async fn describe(config: &Config, running_version: &str) -> String {
         ));
     }
 
-    lines.push("CHANGELOG.md explains them, and lists the changes for scripts and API clients.".to_owned());
+    lines.push(
+        "CHANGELOG.md explains them, and has those that cannot be checked here, as for quotas and scripts.".to_owned(),
+    );
     lines.iter().map(|line| format!("# {}\n", flotilla_client::text::visible(line))).collect()
 }
 
@@ -65,11 +67,11 @@ async fn read_facts(node: &admin::Node) -> Result<ClusterFacts, admin::Error> {
 
 fn upgrade_steps(config: &Config, cluster: &ClusterFacts) -> Vec<&'static str> {
     let has_auth = config.has_sso() || config.token.is_some() || !config.workloads.is_empty();
-    let issues_tokens =
-        has_auth && config.token.is_none() && (config.access.tokens.is_some() || !cluster.has_no_policy);
+    let issues_tokens = has_auth && config.token.is_none();
     let is_plain_http = config.http.tls.is_none() && config.http.host.is_none();
     let has_default_web = [config.web.ui, config.web.api].contains(&Served::UnlessItBypassesProxy);
     let is_in_bucket = !matches!(config.storage.driver, Driver::Filesystem(_));
+    let drivers = || config.second_store.iter().map(|second| &second.driver).chain([&config.storage.driver]);
     let accepts_any_github_event = config
         .workloads
         .iter()
@@ -93,7 +95,7 @@ fn upgrade_steps(config: &Config, cluster: &ClusterFacts) -> Vec<&'static str> {
         (
             config.has_sso(),
             "Robot secrets that were issued to people who have left can only pull, and their webhooks pause. \
-             `flotillactl status` lists them after the upgrade: rotate or confirm them.",
+             Rotate or confirm first those that `flotillactl status` reports.",
         ),
         (has_auth, "Accounts that may only pull no longer see untagged or deleted images, or the history of tags."),
         (
@@ -111,13 +113,17 @@ fn upgrade_steps(config: &Config, cluster: &ClusterFacts) -> Vec<&'static str> {
             "GitHub jobs that `workflow_run` or `pull_request_target` started cannot log in, unless `claims.event_name` lists it.",
         ),
         (
-            is_in_bucket && !config.storage.has_redirect_rules(),
-            "Nodes serve some large layers and all ranges themselves, so more traffic passes through the load balancer. To \
+            is_in_bucket && config.storage.redirects() && config.storage.redirect_above.is_none(),
+            "Nodes serve ranges and some large layers themselves, so more traffic passes through the load balancer. To \
              keep redirecting them, set `storage.redirect.above` to 256KiB.",
         ),
         (
-            matches!(config.storage.driver, Driver::Gcs(_)),
+            drivers().any(|driver| matches!(driver, Driver::Gcs(_))),
             "If an IAM condition allows replacing only `flotilla.json`, also allow `overwrite-test`, or the restore drill fails.",
+        ),
+        (
+            drivers().any(|driver| matches!(driver, Driver::Filesystem(_))),
+            "Only the node's user can read the metadata backup in a directory. Run jobs that copy it as that user or as root.",
         ),
         (
             config.replication.iter().any(|rule| rule.access),
@@ -134,7 +140,7 @@ fn upgrade_steps(config: &Config, cluster: &ClusterFacts) -> Vec<&'static str> {
             "Webhooks in Harbor's formats send `ann` instead of `ldap:ann` as `operator`. Adapt receivers that filter by it.",
         ),
         (
-            cluster.is_adopted,
+            is_in_bucket && cluster.is_adopted,
             "The nodes write a guard against registry:2's garbage collection, so they need write access to the adopted tree.",
         ),
         (
@@ -175,6 +181,8 @@ mod tests {
             let is_listed = |(yaml, cluster)| steps(yaml, cluster).iter().any(|step| step.contains(words));
             assert!(is_listed(affected) && !is_listed(unaffected), "{words}");
         }
-        assert_eq!(steps(&explicit_web, &with_policy), [""; 0]);
+        let unaffected =
+            "storage: {s3: {bucket: b, region: r}, redirect: {above: 1MiB}}\nui: {enabled: true}\napi: {enabled: true}";
+        assert_eq!(steps(unaffected, &with_policy), [""; 0]);
     }
 }

@@ -17,7 +17,7 @@ use flotilla_proto::{
     oci::{Digest, RepositoryName},
     wire::metadata as wire,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of images that one purge removes. A layer in more images is hardly a leak, but rather a base image named by mistake.
 const IMAGES_MAX: usize = 10_000;
@@ -82,23 +82,29 @@ impl View {
         if found.is_empty() && !is_layer {
             return Ok(Err(ImageRefusal::Unknown));
         }
-        let mut subjects = self.leaving_everywhere(&found)?;
+        let mut subjects = self.removed_everywhere(&found)?;
         subjects.extend((!is_layer).then_some(stored));
         self.add_detached_attachments(&subjects, &mut found)?;
         Ok(Ok(found))
     }
 
-    /// The images and platforms of which the purge leaves no copy in any repository.
-    fn leaving_everywhere(&self, found: &[Images]) -> Result<BTreeSet<Bytes>, Error> {
+    /// The images and platforms that no repository has after the purge, including those that were collected before it.
+    fn removed_everywhere(&self, found: &[Images]) -> Result<BTreeSet<Bytes>, Error> {
         let mut scratch = Overlay::new(self.clone());
         let mut going = BTreeSet::new();
+        let mut candidates = BTreeSet::new();
         for Images { repository, digests } in found {
             let selected = select_with_parts(&mut scratch, repository, digests)?.going;
             going.extend(selected.into_iter().map(|(digest, _)| (digest, repository.id.clone())));
+            for digest in digests {
+                candidates
+                    .extend(removed::manifests_of(self.tables(), digest)?.into_iter().flat_map(|former| former.parts));
+            }
         }
+        candidates.extend(going.iter().map(|(digest, _)| digest.clone()));
 
-        let mut leaving = BTreeSet::new();
-        for stored in BTreeSet::from_iter(going.iter().map(|(digest, _)| digest)) {
+        let mut without_copy = BTreeSet::new();
+        for stored in &candidates {
             let Some(digest) = Digest::from_bytes(stored) else { continue };
             let mut has_other_copy = false;
             for id in self.candidates_for([(digest, digest)])? {
@@ -106,9 +112,9 @@ impl View {
                 has_other_copy |=
                     self.live_or_deleted(&id, stored)?.is_some() && !going.contains(&(stored.clone(), id));
             }
-            leaving.extend((!has_other_copy).then(|| stored.clone()));
+            without_copy.extend((!has_other_copy).then(|| stored.clone()));
         }
-        Ok(leaving)
+        Ok(without_copy)
     }
 
     /// The live and deleted manifests that are the digest or list it, directly or through others.
@@ -134,10 +140,11 @@ impl View {
         Ok(found)
     }
 
-    /// Adds the repositories that have signatures or provenance of the `subjects`, but not those images. No table finds them, so this
+    /// Adds each of the `subjects` to the repositories that have only its signatures or provenance. No table finds them, so this
     /// reads every repository.
     fn add_detached_attachments(&self, subjects: &BTreeSet<Bytes>, found: &mut Vec<Images>) -> Result<(), Error> {
-        let known = BTreeSet::from_iter(found.iter().map(|images| images.repository.id.clone()));
+        let positions: BTreeMap<Bytes, usize> =
+            found.iter().map(|images| images.repository.id.clone()).zip(0..).collect();
         let mut scratch = Overlay::new(self.clone());
         let mut has_attachments = |repository: &wire::Repository, subjects: &BTreeSet<Bytes>| {
             let parts = select_with_parts(&mut scratch, repository, subjects);
@@ -146,16 +153,21 @@ impl View {
 
         for table in [Table::Repository, Table::Draining] {
             each(self.tables(), &key(table, &[]), |_, repository: wire::Repository| {
-                if known.contains(&repository.id) || !has_attachments(&repository, subjects)? {
+                if !has_attachments(&repository, subjects)? {
                     return Ok(true);
                 }
                 let mut digests = BTreeSet::new();
                 for subject in subjects {
-                    if has_attachments(&repository, &[subject.clone()].into())? {
+                    let is_elsewhere = self.live_or_deleted(&repository.id, subject)?.is_none();
+                    if is_elsewhere && has_attachments(&repository, &[subject.clone()].into())? {
                         digests.insert(subject.clone());
                     }
                 }
-                found.push(Images { repository, digests });
+
+                match positions.get(&repository.id) {
+                    Some(&position) => found[position].digests.extend(digests),
+                    None => found.extend((!digests.is_empty()).then_some(Images { repository, digests })),
+                }
                 Ok(true)
             })?;
         }

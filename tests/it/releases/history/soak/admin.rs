@@ -13,6 +13,8 @@ struct Revoked {
 pub(super) struct Admin {
     /// Has the files for `config apply` in `registry`, and the secrets of new robot accounts in `secrets`.
     directory: tempfile::TempDir,
+    /// The text of `robots.yml`. An apply deletes the robot accounts that it lacks.
+    robots_file: String,
     revoked: Vec<Revoked>,
     /// What the next apply revokes, by removing the file of the current team.
     team_access: Vec<Revoked>,
@@ -24,7 +26,9 @@ impl Admin {
     /// Revokes some access before the upgrade.
     pub(super) async fn start(site: &Site) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let mut admin = Self { directory, revoked: Vec::new(), team_access: Vec::new(), renamed: Vec::new() };
+        let robots_file = format!("{LOAD_ROBOT}: {{allow: ['**:pull,push']}}\n");
+        let mut admin =
+            Self { directory, robots_file, revoked: Vec::new(), team_access: Vec::new(), renamed: Vec::new() };
         push_kept(site, "base/os", 0).await;
         admin.renamed.push(push_kept(site, "renamed-0/app", 0).await);
         admin.revoke_accounts(site, 0).await;
@@ -70,7 +74,7 @@ impl Admin {
         });
         fs::create_dir_all(files.join("teams")).unwrap();
         fs::write(files.join("policy.yml"), POLICY).unwrap();
-        fs::write(files.join("robots.yml"), format!("{LOAD_ROBOT}: {{allow: ['**:pull,push']}}")).unwrap();
+        fs::write(files.join("robots.yml"), &self.robots_file).unwrap();
         fs::write(files.join(format!("teams/{team}.yml")), settings.to_string()).unwrap();
         if !self.team_access.is_empty() {
             fs::remove_file(files.join(format!("teams/team-{}.yml", round - 1))).unwrap();
@@ -98,8 +102,12 @@ impl Admin {
         self.revoked.push(Revoked::after_pull(site, &robot, robot_login, "base/os").await);
 
         operate(&site.cluster, &format!("user disable {user}")).await;
-        let revoke_robot = if round.is_multiple_of(3) { "delete" } else { "rotate --overlap 0" };
-        operate(&site.cluster, &format!("robot {revoke_robot} {robot}")).await;
+        if round % 3 == 1 {
+            operate(&site.cluster, &format!("robot delete {robot}")).await;
+        } else {
+            operate(&site.cluster, &format!("robot rotate {robot} --overlap 0")).await;
+            self.robots_file += &format!("{robot}: {{allow: ['base/**:pull']}}\n");
+        }
     }
 }
 

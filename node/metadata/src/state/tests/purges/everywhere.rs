@@ -76,6 +76,13 @@ fn the_detached_attachments_of_a_platform_go_unless_the_platform_stays_somewhere
         registry.purge_everywhere(named).unwrap();
         assert_eq!(registry.has(3, 105), is_shared, "{named}");
     }
+
+    // Their repository has an image of its own with the leaked layer.
+    let mut registry = with_signed_index();
+    registry.push(3, 105, &[32], Some(100), "");
+    registry.push(3, 106, &[2, 64], None, "tool");
+    registry.purge_everywhere(2).unwrap();
+    assert!(registry.manifests().is_empty());
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub mod pattern;
 pub mod tag_pattern;
 
 mod stubs;
-use stubs::{ByteStream, checksums, folder, http, tree};
+use stubs::{ByteStream, checksums, folder, http, time, tree};
 pub use stubs::{admin, harbor, metadata, wire};
 
 #[path = "../../../client/src/bin/flotillactl/prepare/environment.rs"]

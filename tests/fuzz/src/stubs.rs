@@ -16,6 +16,12 @@ pub mod admin {
 
 pub(crate) type ByteStream = futures_util::stream::BoxStream<'static, std::io::Result<bytes::Bytes>>;
 
+pub(crate) mod time {
+    pub(crate) fn rfc3339(_ms: u64) -> String {
+        unreachable!("no target prints a time")
+    }
+}
+
 pub(crate) mod checksums {
     pub(crate) const BLOCK: u64 = 1 << 20;
 }

@@ -55,12 +55,10 @@ fn entry_length(text: &str) -> usize {
 }
 
 fn rewrite(entry: &str) -> Result<String, &'static str> {
-    if entry.is_empty() || entry.starts_with('#') {
-        // Before version 254, systemd continues a comment after a backslash.
-        return Ok(entry.trim_end_matches('\\').to_owned());
-    }
-    if is_comment(entry) {
-        return Ok(format!("#{}", entry.trim_end_matches('\\')));
+    if entry.is_empty() || is_comment(entry) {
+        // Before version 254, systemd continues a comment after a backslash. A shell knows no comments with a semicolon.
+        let comment = entry.trim_end_matches(|last: char| last == '\\' || last.is_whitespace());
+        return Ok(if comment.starts_with(';') { format!("#{comment}") } else { comment.to_owned() });
     }
 
     let (name, value) = entry.split_once('=').ok_or(NO_VARIABLE)?;

@@ -151,25 +151,26 @@ impl View {
             parts.map(|parts| !parts.going.is_empty() || !parts.staying.is_empty())
         };
 
+        let mut holders = Vec::new();
         for table in [Table::Repository, Table::Draining] {
             each(self.tables(), &key(table, &[]), |_, repository: wire::Repository| {
-                if !has_attachments(&repository, subjects)? {
-                    return Ok(true);
-                }
-                let mut digests = BTreeSet::new();
-                for subject in subjects {
-                    let is_elsewhere = self.live_or_deleted(&repository.id, subject)?.is_none();
-                    if is_elsewhere && has_attachments(&repository, &[subject.clone()].into())? {
-                        digests.insert(subject.clone());
-                    }
-                }
-
-                match positions.get(&repository.id) {
-                    Some(&position) => found[position].digests.extend(digests),
-                    None => found.extend((!digests.is_empty()).then_some(Images { repository, digests })),
-                }
+                holders.extend(has_attachments(&repository, subjects)?.then_some(repository));
                 Ok(true)
             })?;
+        }
+
+        for repository in holders {
+            let mut digests = BTreeSet::new();
+            for subject in subjects {
+                let is_elsewhere = self.live_or_deleted(&repository.id, subject)?.is_none();
+                if is_elsewhere && has_attachments(&repository, &[subject.clone()].into())? {
+                    digests.insert(subject.clone());
+                }
+            }
+            match positions.get(&repository.id) {
+                Some(&position) => found[position].digests.extend(digests),
+                None => found.extend((!digests.is_empty()).then_some(Images { repository, digests })),
+            }
         }
         Ok(())
     }

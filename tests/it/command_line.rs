@@ -38,7 +38,7 @@ async fn config_check_prints_values_or_mistakes() {
         assert!(out.contains(line), "no {line} in {out}");
     }
     assert!(!out.contains("hush"), "{out}");
-    assert!(out.ends_with("\n# The configuration is valid.\n"), "{out}");
+    assert!(out.ends_with("\n# The configuration is valid, with 1 warning above.\n"), "{out}");
 
     let wrong =
         [("REGISTRY_STORAGE_S3_SECRETKEY", "hush"), ("REGISTRY_HTTP_ADDR", "x"), ("REGISTRY_LOG_LEVEL", "loud")];

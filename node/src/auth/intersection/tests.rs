@@ -159,8 +159,8 @@ fn a_withdrawn_signer_or_exception_does_not_return() {
         json!({"repositories": ["pay/**"], "finding": "CVE-2026-1", "until": "2030-01-01", "reason": "unused"});
     let state = |first_key: &str, signers_of_pay: &[&str], exceptions: &[&Value]| {
         let rules = [
-            json!({"repositories": ["pay/**"], "severity": "high", "signedby": signers_of_pay}),
-            json!({"repositories": ["web/**"], "signedby": ["second"]}),
+            json!({"repositories": ["pay/**"], "severity": "high", "signedby": signers_of_pay, "exempt": ["ann"]}),
+            json!({"repositories": ["web/**"], "signedby": ["second"], "exempt": ["ann"]}),
         ];
         let keys = json!({"first": first_key, "second": new});
         permissions(

@@ -55,3 +55,22 @@ async fn an_admin_creates_the_robot_of_a_team_and_its_owner_rotates_it() {
     site.ok("namespace transfer pay --owner bob --yes").await;
     assert_eq!(site.ask("admin", "ListRobots", json!({})).await["robots"], json!([]));
 }
+
+#[tokio::test]
+async fn the_metrics_have_the_default_quota_of_each_namespace_and_of_a_repository_outside_them() {
+    let site = Site::empty(1, "").await;
+    let rules = "rules: [{repositories: ['**'], users: [ann], rights: [push]}]";
+    site.write("policy.yml", format!("{rules}\nquotas: [{{namespace: '*', bytes: 1MiB}}]\n"));
+    site.apply("").await;
+    for repository in ["solo", "solo-two", "web/one", "web/two", "zoo/app"] {
+        site.push(&user("ann"), repository, "v1").await;
+    }
+
+    for path in ["solo", "solo-two", "web", "zoo"] {
+        assert_eq!(
+            site.node().metric(&format!("flotilla_quota_bytes{{path=\"{path}\"}}")).await as u64,
+            1 << 20,
+            "{path}"
+        );
+    }
+}

@@ -129,7 +129,7 @@ fn author(context: &Context) -> Author<'_> {
 }
 
 /// The namespaces that a scope names, and those within it that have a repository or a document.
-pub(super) fn namespaces_in(view: &View, scope: &Scope) -> Result<Vec<String>> {
+fn namespaces_in(view: &View, scope: &Scope) -> Result<Vec<String>> {
     let named = scope.patterns().filter_map(namespace_of).filter(|name| !name.contains('*')).map(str::to_owned);
     let with_document = view.namespaces()?.into_iter().filter(|(_, record)| !record.deleted).map(|(name, _)| name);
     let mut names: BTreeSet<String> = named.chain(with_document).collect();

@@ -46,7 +46,11 @@ pub(super) async fn describe(config: &Config, running_version: &str) -> String {
 async fn read_facts(node: &admin::Node) -> Result<ClusterFacts, admin::Error> {
     let status = admin::status(node, false).await?;
     let policy = node.ask(GetPolicy {}).await?;
-    let adoption = node.ask(GetAdoption::default()).await?;
+    let is_adopted = match node.ask(GetAdoption::default()).await {
+        Ok(_) => true,
+        Err(admin::Error::Refused { status: 400..=499 | 501, .. }) => false,
+        Err(error) => return Err(error),
+    };
 
     let mut has_harbor_webhook = false;
     for namespace in node.ask(ListNamespaces {}).await? {
@@ -61,7 +65,7 @@ async fn read_facts(node: &admin::Node) -> Result<ClusterFacts, admin::Error> {
         has_no_policy,
         has_rule_from_open_registry: !has_no_policy && auth::has_rule_from_open_registry(&policy.text),
         has_harbor_webhook,
-        is_adopted: adoption.done > 0,
+        is_adopted,
     })
 }
 
@@ -137,7 +141,7 @@ fn upgrade_steps(config: &Config, cluster: &ClusterFacts) -> Vec<&'static str> {
         ),
         (
             cluster.has_harbor_webhook,
-            "Webhooks in Harbor's formats send `ann` instead of `ldap:ann` as `operator`. Adapt receivers that filter by it.",
+            "Webhooks in Harbor's formats drop a prefix like `ldap:` or `robot:` from `operator`. Adapt receivers that filter by it.",
         ),
         (
             is_in_bucket && cluster.is_adopted,

@@ -1,7 +1,7 @@
 //! The folders that the registry writes to, and their owner.
 
 use super::rights::{Rights, USER};
-use flotilla_base::config::{Config, Driver, Net};
+use flotilla_base::config::{Audit, Config, Driver, Net};
 use flotilla_blobstore::MARKER;
 use flotilla_proto::metadata::OLD_TREE;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
@@ -17,6 +17,8 @@ pub(super) struct Folders {
     data: PathBuf,
     /// Folder of the public socket.
     socket: Option<PathBuf>,
+    /// Folder of the audit log.
+    audit: Option<PathBuf>,
 }
 
 impl Folders {
@@ -27,7 +29,11 @@ impl Folders {
             Driver::S3(_) | Driver::Azure(_) | Driver::Gcs(_) => &config.data_dir,
         };
         let socket = Path::new(&config.http.addr).parent().filter(|_| config.http.net == Net::Unix);
-        Self { store: store.clone(), data: config.data_dir.clone(), socket: socket.map(Path::to_owned) }
+        let audit = match &config.audit {
+            Some(Audit::File(file)) => file.parent().map(Path::to_owned),
+            Some(Audit::Stdout) | None => None,
+        };
+        Self { store: store.clone(), data: config.data_dir.clone(), socket: socket.map(Path::to_owned), audit }
     }
 
     /// True if the store has data of registry:2 that no cluster has adopted.
@@ -57,6 +63,10 @@ impl Folders {
                 let _ = chown(folder, Some(USER), None);
             }
         }
+        if let Some(folder) = &self.audit {
+            give_if_unused(folder);
+        }
+
         let marker = self.store.join(MARKER);
         give(&self.data, &marker);
         // There can be millions of blobs, so they are only checked if another user wrote the marker of the store. Its own owner is
@@ -67,6 +77,14 @@ impl Folders {
             give(&self.store, &marker);
             let _ = chown(&marker, Some(USER), None);
         }
+    }
+}
+
+/// Gives a new or empty folder to the user. One with files may be shared, like the host's `/var/log`.
+fn give_if_unused(folder: &Path) {
+    let _ = fs::create_dir_all(folder);
+    if fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none()) {
+        let _ = chown(folder, Some(USER), None);
     }
 }
 
@@ -83,6 +101,28 @@ fn give(root: &Path, last: &Path) {
             if file.is_dir() && file.dev() == device {
                 folders.push(path);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn the_folder_of_the_audit_log_is_taken_over_unless_it_is_shared() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().display();
+        fs::create_dir(dir.path().join("shared")).unwrap();
+        fs::write(dir.path().join("shared/syslog"), "").unwrap();
+
+        for (folder, owner) in [("new", USER), ("shared", 0)] {
+            let yaml = format!(
+                "storage: {{filesystem: {{rootdirectory: {root}/store}}}}\naudit: {{enabled: true, path: {root}/{folder}/audit.log}}"
+            );
+            Folders::of(&flotilla_base::config::from_yaml(&yaml, []).unwrap().config).take_over();
+            assert_eq!(fs::metadata(dir.path().join(folder)).unwrap().uid(), owner, "{folder}");
         }
     }
 }

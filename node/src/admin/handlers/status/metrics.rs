@@ -1,20 +1,22 @@
 //! Metrics of garbage collection, retention and quotas from the replicated state. They are read at each scrape, with a bounded
 //! number of entries per queue.
 
-use crate::{admin::handlers::namespaces::namespaces_in, auth::Listing, retention};
-use flotilla_metadata::{Error, MetadataStore, View};
+use crate::retention;
+use flotilla_metadata::{Error, MetadataStore, View, query::Order};
 use flotilla_proto::{admin::Queue, wire::metadata::GcMode};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{MetricType, gauge::ConstGauge},
 };
-use std::{cmp::Reverse, fmt, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeSet, fmt, sync::Arc};
 
 /// Maximum number of entries of a queue that are counted at a scrape.
 const COUNTED_MAX: usize = 1_000;
 /// Maximum number of quotas that have time series.
 const QUOTAS_MAX: usize = 1_000;
+/// Maximum number of namespaces among which a scrape looks for them.
+const NAMESPACES_READ_MAX: usize = 10_000;
 
 /// Reads the state of garbage collection at each scrape.
 pub(crate) struct StateMetrics {
@@ -35,7 +37,7 @@ impl StateMetrics {
         let look = || {
             let view = self.metadata.view()?;
             let rules = self.rules.of(&view)?;
-            anyhow::Ok((rules.waits_for_events(&view.cluster()?), fullest_quotas(&view, &rules)?))
+            Ok::<_, Error>((rules.waits_for_events(&view.cluster()?), fullest_quotas(&view, &rules)?))
         };
         let Ok((waits, quotas)) = look() else { return Ok(()) };
         let help = "1 while retention is waiting for free space in the event feed";
@@ -63,9 +65,9 @@ impl StateMetrics {
 }
 
 /// The limit and the use of each path with a quota, in bytes.
-fn fullest_quotas(view: &View, policy: &retention::Rules) -> anyhow::Result<Vec<(String, [u64; 2])>> {
+fn fullest_quotas(view: &View, policy: &retention::Rules) -> Result<Vec<(String, [u64; 2])>, Error> {
     let mut rules = policy.clone();
-    for namespace in namespaces_in(view, &Listing::of_operator().scope())? {
+    for namespace in quota_holders(view)? {
         rules.add_quotas(&namespace, &view.document(&namespace)?);
     }
 
@@ -76,6 +78,26 @@ fn fullest_quotas(view: &View, policy: &retention::Rules) -> anyhow::Result<Vec<
     quotas.sort_by_key(|(_, [limit, used])| Reverse(u128::from(*used) * 100 / u128::from(*limit).max(1)));
     quotas.truncate(QUOTAS_MAX);
     Ok(quotas)
+}
+
+/// The namespaces with settings or repositories. A repository outside any namespace counts as one, as for the default quota.
+fn quota_holders(view: &View) -> Result<BTreeSet<String>, Error> {
+    let with_settings = view.namespaces()?.into_iter().filter(|(_, record)| !record.deleted);
+    let mut names = BTreeSet::from_iter(with_settings.map(|(name, _)| name));
+
+    let mut after = Vec::new();
+    while names.len() < NAMESPACES_READ_MAX
+        && let Some(next) = view.list_repositories(Order::Name, "", &after, 1, &|_| true)?.pop()
+    {
+        // Skip the other repositories of a namespace.
+        let (name, last_skipped): (&str, &[u8]) = match next.name.split_once('/') {
+            Some((namespace, _)) => (namespace, b"/\xff"),
+            None => (&next.name, b""),
+        };
+        after = [name.as_bytes(), last_skipped].concat();
+        names.insert(name.to_owned());
+    }
+    Ok(names)
 }
 
 fn gauge(value: u64) -> ConstGauge<i64> {

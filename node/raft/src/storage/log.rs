@@ -35,7 +35,8 @@ use std::{
 pub struct Config {
     /// Time for which the flush thread waits for more writes to share an fsync. Zero gives every append its own fsync.
     pub flush_wait: Duration,
-    /// Largest size of one file, in bytes. A file is deleted once all its entries are purged.
+    /// Largest size of one file, in bytes. A file is deleted once all its entries are purged. The entries of the newest
+    /// file all stay in memory, where small ones take several times their size.
     pub chunk_bytes_max: usize,
     /// Size of the entries kept in memory, in bytes.
     pub cache_bytes_max: usize,
@@ -66,8 +67,8 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             flush_wait: Duration::from_micros(150),
-            chunk_bytes_max: 64 << 20,
-            cache_bytes_max: 32 << 20,
+            chunk_bytes_max: 8 << 20,
+            cache_bytes_max: 8 << 20,
             read_bytes_max: 1 << 20,
             keep_entries: 100_000,
             keep_bytes: 256 << 20,

@@ -74,7 +74,7 @@ async fn a_rolling_update_from_format_1_stops_at_its_first_node_and_can_be_taken
 #[tokio::test]
 #[ignore = "needs releases"]
 async fn config_check_lists_the_upgrade_steps_of_a_cluster_of_the_previous_release() {
-    let mut cluster = prepare(Cluster::builder().sections("auth: {local: {enabled: true}}"), 1);
+    let mut cluster = Cluster::builder().nodes(1).sections("auth: {local: {enabled: true}}").prepare().unwrap();
     let old = built(PREVIOUS).join("bin");
     cluster.nodes[0].program = old.join("flotilla");
     start_all(&mut cluster).await;

@@ -52,7 +52,7 @@ fn has_withdrawn(trust: &wire::TrustRules, pattern: &str, signer: Option<&Signer
     !accepted.is_empty() && !accepted.iter().any(|accepted| accepted.as_ref() == signer)
 }
 
-/// Who can sign, whatever name a document gives them.
+/// The identity of a signer, whatever name a document gives it.
 #[derive(PartialEq)]
 struct Signer<'a> {
     public_key: &'a [u8],

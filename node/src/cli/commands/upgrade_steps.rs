@@ -13,7 +13,7 @@ use flotilla_proto::{
     metadata::MINIMUM_LEVEL,
 };
 
-/// What the steps depend on, apart from the configuration. The default triggers none of them.
+/// The state of the cluster on which the steps depend. The default triggers none of them.
 #[derive(Default)]
 struct ClusterFacts {
     is_below_minimum_level: bool,

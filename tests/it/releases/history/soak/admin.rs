@@ -16,7 +16,7 @@ pub(super) struct Admin {
     /// The text of `robots.yml`. An apply deletes the robot accounts that it lacks.
     robots_file: String,
     revoked: Vec<Revoked>,
-    /// What the next apply revokes, by removing the file of the current team.
+    /// The access of the current team, which the next apply revokes by removing its file.
     team_access: Vec<Revoked>,
     /// The images of the namespace that is renamed in each round, under their current names.
     renamed: Vec<Image>,
@@ -53,7 +53,8 @@ impl Admin {
     }
 
     async fn rename_namespace(&mut self, site: &Site, round: u64) {
-        let (old, new) = (format!("renamed-{}", round - 1), format!("renamed-{round}"));
+        let old = format!("renamed-{}", round - 1);
+        let new = format!("renamed-{round}");
         operate(&site.cluster, &format!("namespace rename {old} {new} --forward 5m --yes")).await;
         load::assert_all_pull(&site.stateless.client().with_authorization(&site.login()), &self.renamed).await;
 
@@ -64,9 +65,11 @@ impl Admin {
 
     /// Applies files with a new team instead of the last one. A team has a robot account and a member, who stays a user.
     async fn replace_team(&mut self, site: &Site, round: u64) {
-        let (team, member) = (format!("team-{round}"), format!("member-{round}"));
+        let team = format!("team-{round}");
+        let member = format!("member-{round}");
         let member_login = add_user(site, &member).await;
-        let (files, secrets) = (self.directory.path().join("registry"), self.directory.path().join("secrets"));
+        let files = self.directory.path().join("registry");
+        let secrets = self.directory.path().join("secrets");
 
         let settings = json!({
             "rules": [{"repositories": [format!("{team}/**")], "users": [member], "rights": ["pull"]}],
@@ -94,7 +97,8 @@ impl Admin {
 
     /// Disables a user, and replaces the secret of a robot account or deletes it.
     async fn revoke_accounts(&mut self, site: &Site, round: u64) {
-        let (user, robot) = (format!("user-{round}"), format!("robot-{round}"));
+        let user = format!("user-{round}");
+        let robot = format!("robot-{round}");
         let created = operate(&site.cluster, &format!("robot create {robot} --allow base/**:pull")).await;
         let robot_login = basic(&robot, created["secret"].as_str().unwrap());
         let user_login = add_user(site, &user).await;

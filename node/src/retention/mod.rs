@@ -275,6 +275,10 @@ impl Rules {
         &self.quotas
     }
 
+    pub(crate) fn has_default_quota(&self) -> bool {
+        self.default_quota.is_some()
+    }
+
     /// The limit of a path in bytes. That of a namespace may be the default.
     pub(crate) fn quota(&self, path: &str) -> Option<u64> {
         let is_namespace = !path.is_empty() && !path.contains('/');

@@ -1,6 +1,6 @@
 //! Queries of the documents, the activity and the webhooks of namespaces, and of what people say about a repository.
 
-use super::{Error, RepositoryId, Table, View, decode, get, key, prefix_end, scan};
+use super::{Error, Order, RepositoryId, Table, View, decode, get, key, prefix_end, scan};
 use crate::state::{activity, namespaces, usage_days};
 use flotilla_proto::wire::metadata as wire;
 
@@ -20,6 +20,27 @@ impl View {
         let all = scan(self.tables(), Table::Namespace, &[], usize::MAX)?.into_iter();
         all.map(|(entry, value)| Ok((String::from_utf8_lossy(&entry[1..]).into_owned(), decode(&entry, value)?)))
             .collect()
+    }
+
+    /// The first path segments of the `wanted` repositories that begin with `start`. It reads one repository of each namespace.
+    pub fn top_level_names<'a>(
+        &'a self,
+        start: &'a str,
+        wanted: &'a dyn Fn(&str) -> bool,
+    ) -> impl Iterator<Item = Result<String, Error>> + 'a {
+        let mut after = Vec::new();
+        let mut next_name = move || -> Result<Option<String>, Error> {
+            let Some(next) = self.list_repositories(Order::Name, start, &after, 1, wanted)?.pop() else {
+                return Ok(None);
+            };
+            let (name, last_skipped): (&str, &[u8]) = match next.name.split_once('/') {
+                Some((namespace, _)) => (namespace, b"/\xff"),
+                None => (&next.name, b""),
+            };
+            after = [name.as_bytes(), last_skipped].concat();
+            Ok(Some(name.to_owned()))
+        };
+        std::iter::from_fn(move || next_name().transpose())
     }
 
     /// The document of a namespace. Before the first one, it is empty and has version 0.

@@ -7,7 +7,7 @@ use crate::{
     auth::{Author, Right, Scope, plan::DocumentPlan},
     webhooks::namespace as webhooks,
 };
-use flotilla_metadata::{View, query::Order};
+use flotilla_metadata::View;
 use flotilla_proto::{
     admin::{
         access::Plan,
@@ -136,13 +136,11 @@ fn namespaces_in(view: &View, scope: &Scope) -> Result<Vec<String>> {
     let is_owned = |name: &str| scope.contains_all(&format!("{name}/"));
     names.retain(|name| is_owned(name));
     for start in scope.starts("") {
-        let mut after = Vec::new();
-        while names.len() < LISTED_MAX
-            && let Some(next) = view.list_repositories(Order::Name, start, &after, 1, &|name| name.contains('/'))?.pop()
-        {
-            let name = namespace_of(&next.name).unwrap_or_default();
-            after = [name.as_bytes(), b"/\xff"].concat();
-            names.extend(is_owned(name).then(|| name.to_owned()));
+        for name in view.top_level_names(start, &|repository| repository.contains('/')) {
+            if names.len() >= LISTED_MAX {
+                break;
+            }
+            names.extend(Some(name?).filter(|name| is_owned(name)));
         }
     }
     Ok(names.into_iter().collect())

@@ -2,7 +2,7 @@
 //! number of entries per queue.
 
 use crate::retention;
-use flotilla_metadata::{Error, MetadataStore, View, query::Order};
+use flotilla_metadata::{Error, MetadataStore, View};
 use flotilla_proto::{admin::Queue, wire::metadata::GcMode};
 use prometheus_client::{
     collector::Collector,
@@ -67,7 +67,7 @@ impl StateMetrics {
 /// The limit and the use of each path with a quota, in bytes.
 fn fullest_quotas(view: &View, policy: &retention::Rules) -> Result<Vec<(String, [u64; 2])>, Error> {
     let mut rules = policy.clone();
-    for namespace in quota_holders(view)? {
+    for namespace in quota_holders(view, policy)? {
         rules.add_quotas(&namespace, &view.document(&namespace)?);
     }
 
@@ -80,22 +80,16 @@ fn fullest_quotas(view: &View, policy: &retention::Rules) -> Result<Vec<(String,
     Ok(quotas)
 }
 
-/// The namespaces with settings or repositories. A repository outside any namespace counts as one, as for the default quota.
-fn quota_holders(view: &View) -> Result<BTreeSet<String>, Error> {
+/// The namespaces that may have a quota which the policy does not name. The default quota also applies to a repository outside any
+/// namespace.
+fn quota_holders(view: &View, policy: &retention::Rules) -> Result<BTreeSet<String>, Error> {
     let with_settings = view.namespaces()?.into_iter().filter(|(_, record)| !record.deleted);
     let mut names = BTreeSet::from_iter(with_settings.map(|(name, _)| name));
 
-    let mut after = Vec::new();
-    while names.len() < NAMESPACES_READ_MAX
-        && let Some(next) = view.list_repositories(Order::Name, "", &after, 1, &|_| true)?.pop()
-    {
-        // Skip the other repositories of a namespace.
-        let (name, last_skipped): (&str, &[u8]) = match next.name.split_once('/') {
-            Some((namespace, _)) => (namespace, b"/\xff"),
-            None => (&next.name, b""),
-        };
-        after = [name.as_bytes(), last_skipped].concat();
-        names.insert(name.to_owned());
+    if policy.has_default_quota() {
+        for name in view.top_level_names("", &|_| true).take(NAMESPACES_READ_MAX) {
+            names.insert(name?);
+        }
     }
     Ok(names)
 }

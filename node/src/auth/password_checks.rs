@@ -31,7 +31,7 @@ pub(super) const ASKING_MAX: u64 = 1_024;
 /// Number of addresses whose queues are remembered. Far fewer can have a place at once.
 const QUEUES_MAX: usize = 1_024;
 /// Number of pairs of a password and a network that are remembered.
-const KNOWN_CLIENTS_MAX: usize = 50_000;
+pub(super) const KNOWN_CLIENTS_MAX: usize = 50_000;
 
 pub(super) struct PasswordChecks {
     /// Secret key of the hashes in memory: they are useless outside this process.

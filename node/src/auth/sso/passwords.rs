@@ -15,9 +15,10 @@ use super::{
 use crate::auth::{
     NotVerified,
     delay::{Delays, MEMORY},
+    password_checks::KNOWN_CLIENTS_MAX,
     records::{Records, fingerprint, unavailable},
 };
-use flotilla_base::limits::{Class, Pass, Pool};
+use flotilla_base::limits::{Class, Pass, Pool, network_of};
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
@@ -65,6 +66,8 @@ pub(super) struct Passwords {
     key: [u8; 32],
     /// With the time at which the directory was asked.
     right: Cache<Key, (Instant, Arc<Person>)>,
+    /// The keys of `right`, each with a network from which that password has come. Only these skip the delay of guesses.
+    known_clients: Cache<(Key, Option<IpAddr>), ()>,
     /// A client with an old password repeats it, and the directory would count each time.
     wrong: Cache<Key, Instant>,
     /// Number and last time of the guesses for each user, including those that are under way.
@@ -83,7 +86,7 @@ struct Typed {
     user: String,
     password: String,
     client: Option<IpAddr>,
-    /// False if it was right before. Then the guesses of others do not hold it up.
+    /// False if it was right before. Then it does not count for `auth.ldap.attempts`, and `wait` does not delay it.
     is_guess: bool,
     /// `None` on a node without a state.
     records: Option<Arc<Records>>,
@@ -102,6 +105,7 @@ impl Passwords {
             directory,
             key: rand::random(),
             right: Cache::new(REMEMBERED_MAX),
+            known_clients: Cache::new(KNOWN_CLIENTS_MAX),
             wrong: Cache::new(REMEMBERED_MAX),
             guesses: Cache::new(REMEMBERED_MAX),
             attempts: Mutex::default(),
@@ -129,6 +133,13 @@ impl Passwords {
         let user = self.directory.lookup(user);
         let settings = &self.directory.settings;
         let key = fingerprint(&self.key, &[&user, password]);
+        let known_client = (key, client.map(network_of).or_else(Pass::current_network));
+        if self.right.contains_key(&key) && self.known_clients.get(&known_client).is_none() {
+            // It may be a right guess, so it must wait like a wrong one.
+            let _place = self.asking.try_take(&Pass::current_sender(), Class::Pull, 1).ok_or(NotVerified::Busy)?;
+            self.delays.wait(&user, client).await?;
+            self.known_clients.insert(known_client, ());
+        }
         let right = self.right.get(&key).map(|(at, person)| (at.elapsed(), person));
         let typed = Typed {
             key,
@@ -153,7 +164,7 @@ impl Passwords {
         }
         match (self.wait(typed).await, right) {
             (Err(NotVerified::Source(_)), Some((_, person))) => admit(records.as_deref(), person),
-            (verified, _) => verified,
+            (verified, _) => verified.inspect(|_| self.known_clients.insert(known_client, ())),
         }
     }
 
@@ -282,5 +293,29 @@ impl Passwords {
             );
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flotilla_base::config::from_yaml;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_right_guess_of_a_remembered_password_waits_like_a_wrong_one() {
+        let yaml = "{storage: filesystem, auth: {ldap: {urls: 'ldap://localhost', userbase: 'dc=test'}}}";
+        let config = from_yaml(yaml, []).unwrap().config;
+        let passwords = Arc::new(Passwords::new(Directory::open(config.ldap.as_ref().unwrap()).unwrap()));
+        // The answer is recent, so the directory is not asked.
+        let start = Instant::now();
+        passwords.right.insert(fingerprint(&passwords.key, &["ann", "one"]), (start, Arc::default()));
+        let (office, attacker) = (Some(IpAddr::from([192, 0, 2, 1])), Some(IpAddr::from([198, 51, 100, 1])));
+        passwords.verify(None, "ann", "one", office, Freshness::Recent).await.unwrap();
+        (0..10).for_each(|_| passwords.delays.failed("ann", attacker));
+
+        passwords.verify(None, "ann", "one", office, Freshness::Recent).await.unwrap();
+        assert_eq!(start.elapsed(), Duration::ZERO);
+        passwords.verify(None, "ann", "one", attacker, Freshness::Recent).await.unwrap();
+        assert!(start.elapsed() > Duration::from_secs(2));
     }
 }

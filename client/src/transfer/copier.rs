@@ -2,6 +2,7 @@
 
 use super::{Document, Error, Feed, Meter, Source, Tagging, Target, Turns, signatures::layers};
 use async_trait::async_trait;
+use flotilla_proto::metadata::PushTime;
 use flotilla_proto::oci::{Algorithm, Digest, Reference, RepositoryName, Tag, cosign, platform};
 use futures_util::{
     FutureExt as _, StreamExt as _, TryStreamExt as _,
@@ -417,7 +418,13 @@ impl<'a> Walk<'a> {
     }
 
     /// Copies a tag of cosign, unless that would remove signatures from the target. Each signature is a layer.
-    async fn signature(&mut self, tag: &Tag, digest: Digest, pushed: Option<u64>, depth: usize) -> Result<(), Error> {
+    async fn signature(
+        &mut self,
+        tag: &Tag,
+        digest: Digest,
+        pushed: Option<PushTime>,
+        depth: usize,
+    ) -> Result<(), Error> {
         let Route { source, from, target, to, .. } = self.route;
         let present = target.resolve(to, &Reference::Tag(tag.clone())).await?;
         if present.is_some_and(|present| present.digest == digest) || !self.wants(&Reference::Tag(tag.clone())).await? {

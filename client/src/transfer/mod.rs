@@ -23,13 +23,14 @@ pub use export::Export;
 pub use feed::{Feed, Meter, Totals};
 pub use layout::Layout;
 pub use name::Name;
-pub use remote::{AUTOMATIC, PULLED, PUSHED, Remote};
+pub use remote::{AUTOMATIC, PULLED, PUSHED, Remote, TIME_UNKNOWN};
 pub use turns::Turns;
 pub use upload::ANY_ORDER;
 
 use crate::retry::is_transient;
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_proto::metadata::PushTime;
 use flotilla_proto::oci::{self, Digest, Reference, RepositoryName, Tag, attachment, platform};
 use std::{io, ops::Range, path::PathBuf};
 
@@ -41,8 +42,8 @@ pub type Pieces = crate::parallel::Pieces<Error>;
 pub struct Head {
     /// Digest of the manifest.
     pub digest: Digest,
-    /// Time at which the tag was set at its home site, in Unix milliseconds. Only Flotilla tells it.
-    pub pushed: Option<u64>,
+    /// Time at which the tag was set at its home site. Only Flotilla tells it.
+    pub pushed: Option<PushTime>,
 }
 
 /// A manifest as it is stored.
@@ -64,7 +65,7 @@ pub struct Tagging<'a> {
     /// True if an existing tag must stay as it is.
     pub if_absent: bool,
     /// The time that it keeps; `None` for now.
-    pub pushed: Option<u64>,
+    pub pushed: Option<PushTime>,
 }
 
 /// A place to read images from.

@@ -11,6 +11,7 @@ use crate::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_proto::{
+    metadata::PushTime,
     oci::{Algorithm, Digest, ManifestKind, Reference, RepositoryName, Tag, attachment::referrers_tag},
     time,
 };
@@ -28,6 +29,8 @@ pub const AUTOMATIC: HeaderName = HeaderName::from_static("flotilla-automatic");
 
 /// Header with the time at which a tag was set at its home site. Flotilla answers with it if a read has it with any value.
 pub const PUSHED: HeaderName = HeaderName::from_static("flotilla-pushed");
+/// Header beside [`PUSHED`] for [`PushTime::is_unknown`].
+pub const TIME_UNKNOWN: HeaderName = HeaderName::from_static("flotilla-time-unknown");
 /// Header of a push with the time at which the source has last served the manifest.
 pub const PULLED: HeaderName = HeaderName::from_static("flotilla-pulled");
 const TAG_PARAMETER: &str = "?tag=";
@@ -265,9 +268,11 @@ impl Remote {
         tagging: Option<Tagging<'_>>,
         condition: Option<(HeaderName, &str)>,
     ) -> Result<Answer, Error> {
-        let pushed = tagging.and_then(|tagging| tagging.pushed).map(time::rfc3339);
+        let pushed = tagging.and_then(|tagging| tagging.pushed);
+        let pushed_text = pushed.map(|pushed| time::rfc3339(pushed.wall));
         let mut headers = vec![(header::CONTENT_TYPE, document.manifest.kind.as_str())];
-        headers.extend(pushed.as_deref().map(|pushed| (PUSHED, pushed)));
+        headers.extend(pushed_text.as_deref().map(|text| (PUSHED, text)));
+        headers.extend(pushed.filter(|pushed| pushed.is_unknown).map(|_| (TIME_UNKNOWN, "1")));
         headers.extend(condition);
 
         let path = put_path(repository, document.digest, tagging);
@@ -332,7 +337,9 @@ impl Source for Remote {
             (Reference::Tag(_), Some(digest)) => digest,
             (Reference::Tag(_), None) => digest_of(&self.get_manifest(repository, reference).await?.body),
         };
-        Ok(Some(Head { digest, pushed: answer.text(&PUSHED).and_then(time::parse) }))
+        let is_unknown = answer.headers.contains_key(TIME_UNKNOWN);
+        let pushed = answer.text(&PUSHED).and_then(time::parse).map(|wall| PushTime { wall, is_unknown });
+        Ok(Some(Head { digest, pushed }))
     }
 
     async fn manifest(&self, repository: &RepositoryName, digest: Digest) -> Result<Document, Error> {

@@ -5,7 +5,7 @@ use crate::auth::{Delete, Grant, Pull, Push};
 use bytes::Bytes;
 use flotilla_metadata::{self as metadata, View, query::RepositoryId};
 use flotilla_proto::metadata::changes::{DeleteManifestOutcome, PutOutcome, TouchManifestOutcome};
-use flotilla_proto::metadata::{CONTENT_LEVEL, TAGS_DELETED_MAX};
+use flotilla_proto::metadata::{CONTENT_LEVEL, PushTime, TAGS_DELETED_MAX};
 use flotilla_proto::oci::{self, Algorithm, Digest, Reference, RepositoryName, Tag, cosign};
 use flotilla_proto::wire::metadata as wire;
 use regex_lite::Regex;
@@ -47,8 +47,8 @@ pub(crate) struct NewManifest<'a> {
     pub body: Bytes,
     /// Condition of the write, if the client set one.
     pub condition: Option<Condition<'a>>,
-    /// Time at which its tags were set at their home site, in Unix milliseconds; `None` unless they are copies.
-    pub pushed: Option<u64>,
+    /// Time at which its tags were set at their home site; `None` unless they are copies.
+    pub pushed: Option<PushTime>,
 }
 
 /// Returns true if a write may proceed. The argument is the digest to which its reference currently resolves; for a push by
@@ -197,7 +197,7 @@ impl Registry {
         allows_gaps: bool,
     ) -> Result<ManifestPut, Error> {
         let name = grant.repository();
-        let NewManifest { reference, tags, content_type, body, condition, pushed: pushed_wall } = new;
+        let NewManifest { reference, tags, content_type, body, condition, pushed: push_time } = new;
         let manifest = oci::Manifest::parse(&body, content_type)?;
         let (algorithm, own_tag) = match reference {
             Reference::Digest(digest) => (digest.algorithm(), None),
@@ -230,7 +230,8 @@ impl Registry {
         let command = wire::PutManifest {
             tags: tags.into_iter().collect(),
             allow_missing_children: allows_gaps || self.accepts_sparse_indexes(),
-            pushed_wall,
+            pushed_wall: push_time.map(|time| time.wall),
+            time_unknown: level >= CONTENT_LEVEL && push_time.is_some_and(|time| time.is_unknown),
             foreign_layers: foreign_layers(&manifest, level),
             ..put_command(name, digest, &manifest, body)
         };

@@ -4,6 +4,7 @@ use super::{
 };
 use crate::auth::{Delete, Grant, Pull, Push};
 use flotilla_metadata::{self as metadata, state::required_blobs};
+use flotilla_proto::metadata::PushTime;
 use flotilla_proto::metadata::changes::{DeleteTagOutcome, PutOutcome};
 use flotilla_proto::oci::{Digest, Reference, Tag};
 use flotilla_proto::refuse;
@@ -38,11 +39,12 @@ impl Registry {
         if is_long { self.0.threads.in_turn(read).await? } else { read() }
     }
 
-    /// Time at which a tag was set, in Unix milliseconds, if it still has this digest. Call it after a read of the tag.
-    pub(crate) fn pushed(&self, grant: &Grant<Pull>, tag: &Tag, digest: Digest) -> Result<Option<u64>, Error> {
+    /// Time at which a tag was set, if it still has this digest. Call it after a read of the tag.
+    pub(crate) fn pushed(&self, grant: &Grant<Pull>, tag: &Tag, digest: Digest) -> Result<Option<PushTime>, Error> {
         let view = self.0.metadata.view()?;
         let Some(repository) = view.repository(grant.repository())? else { return Ok(None) };
-        Ok(view.tag(repository.id, tag)?.filter(|tagged| tagged.digest == digest).map(|tagged| tagged.at_wall))
+        let record = view.tag_record(repository.id, tag.as_str())?.filter(|record| record.digest == digest.to_bytes());
+        Ok(record.map(|record| PushTime { wall: record.at_wall, is_unknown: record.time_unknown }))
     }
 
     /// Deletes a tag, but not its manifest.
@@ -105,6 +107,7 @@ impl Registry {
             new_repository_id: new_id(),
             guard: None,
             pushed_wall: None,
+            time_unknown: false,
         };
         let put = |guard| wire::PutManifest { guard, ..command.clone() };
         match self.write_guarded(grant, Effect::Push(&command.tags), put).await? {

@@ -262,7 +262,8 @@ impl Place<'_> {
         let Some(head) = remote.resolve(&self.name, reference).await? else { return Ok(Default::default()) };
         let content = site::Content {
             digest: head.digest.to_bytes().into(),
-            set_wall: head.pushed,
+            set_wall: head.pushed.map(|pushed| pushed.wall),
+            time_unknown: head.pushed.is_some_and(|pushed| pushed.is_unknown),
             is_image: matches!(reference, Reference::Tag(tag) if self.is_image_under_digest_tag(tag, head.digest).await?),
             ..Default::default()
         };

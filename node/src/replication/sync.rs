@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_client::transfer::{Attachments, Error, NO_PLATFORM, Tagging, signatures};
 use flotilla_proto::{
+    metadata::PushTime,
     oci::{
         Digest, Reference, RepositoryName, Tag,
         attachment::{digest_in_referrers_tag, named_after},
@@ -64,6 +65,11 @@ pub(super) struct Facts {
 pub(super) fn digest_of(item: &Item) -> Result<Digest, Error> {
     let digest = item.content.as_ref().and_then(|content| Digest::from_bytes(&content.digest));
     digest.ok_or_else(|| Error::Invalid("the other site has named no valid digest".to_owned()))
+}
+
+fn told_push_time(item: &Item) -> Option<PushTime> {
+    let content = item.content.as_ref()?;
+    Some(PushTime { wall: content.set_wall?, is_unknown: content.time_unknown })
 }
 
 impl Course {
@@ -310,9 +316,9 @@ impl Pair<'_> {
             Reference::Tag(tag) => Some(Tagging {
                 tag,
                 if_absent: !self.course.terms.overwrite && !is_attachment && facts.target.content.is_none(),
-                pushed: match facts.source.content.as_ref().and_then(|content| content.set_wall) {
+                pushed: match told_push_time(&facts.source) {
                     Some(told) => Some(told),
-                    None => self.push_time(tag, task).await?,
+                    None => self.push_time(tag, task).await?.map(PushTime::from),
                 },
             }),
         };
@@ -400,7 +406,7 @@ impl Pair<'_> {
         }
         let theirs = self.course.copier.copy(route, digest, None, None).await?.document;
         let Some(merged) = signatures::merge(&theirs, &present)? else { return Ok(false) };
-        let pushed = facts.source.content.as_ref().and_then(|content| content.set_wall);
+        let pushed = told_push_time(&facts.source);
         route.target.put_manifest(route.to, &merged, Some(Tagging { tag, if_absent: false, pushed })).await?;
         Ok(true)
     }

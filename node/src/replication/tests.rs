@@ -23,7 +23,7 @@ use flotilla_metadata::{
     state::{MemoryTables, change_cluster, invariants},
 };
 use flotilla_proto::{
-    metadata::FEATURE_LEVEL,
+    metadata::{FEATURE_LEVEL, UNKNOWN_PUSH_TIME},
     oci::{ManifestKind, Reference, RepositoryName, Tag},
     wire::{
         metadata::{self as wire, SiteRole},
@@ -90,7 +90,7 @@ impl Side {
         Self { backup: (*store.snapshot()).clone(), store, registry, pairing }
     }
 
-    /// `v1=A` and `sig` push, `-v1` deletes, `+v1` undeletes, and `?A` pulls.
+    /// `v1=A` and `sig` push, `v1~A` has no push time, `-v1` deletes, `+v1` undeletes, and `?A` pulls.
     async fn take(&mut self, step: &str) {
         let registry = &self.registry;
         match step.split_at(1) {
@@ -108,14 +108,14 @@ impl Side {
                 registry.pulls().record(registry, None).await.unwrap();
             }
             _ => {
-                let (name, image) = step.split_once('=').unwrap_or((step, step));
+                let (name, image) = step.split_once(['=', '~']).unwrap_or((step, step));
                 let new = NewManifest {
                     reference: &reference(name),
                     tags: Vec::new(),
                     content_type: Some(ManifestKind::OciIndex.as_str()),
                     body: body(image).into(),
                     condition: None,
-                    pushed: None,
+                    pushed: step.contains('~').then_some(UNKNOWN_PUSH_TIME.into()),
                 };
                 registry.put_manifest(&Grant::of_operator(app(), None), new).await.unwrap();
             }
@@ -135,7 +135,8 @@ impl Side {
                 .into_iter()
                 .find(|image| digest_of(body(image).as_bytes()).to_bytes() == content.digest)
                 .unwrap();
-            let word = if image == name { name.to_owned() } else { format!("{name}={image}") };
+            let sign = if content.time_unknown { '~' } else { '=' };
+            let word = if image == name { name.to_owned() } else { format!("{name}{sign}{image}") };
             words.push(if content.released { format!("({word})") } else { word });
         }
         words.join(" ")
@@ -174,6 +175,8 @@ async fn the_replica_has_what_its_home_keeps() {
         ("", "v1=A v1=B sig sync", "v1=B A B sig", &[]),
         ("tags: ['v*']", "v1=A v1=B sig dev=B sync", "v1=B A B sig", &[]),
         ("except: [dev]", "v1=A dev=B sync", "v1=A A", &[]),
+        ("", "v1~A dev=A sync", "v1~A dev=A A", &[]),
+        ("", "v1~A sync v1=A sync", "v1=A A", &[]),
         ("", "v1=A sync -A sync", "(v1=A) (A)", &[SURPLUS]),
         ("", "v1=A sync -A sync +A sync", "v1=A A", &[]),
         ("", "v1=A >dev=B sync", "v1=A (dev=B) A (B)", &[SURPLUS]),

@@ -74,6 +74,22 @@ pub const IMPROVEMENTS: &[&str] = &[
      that is submitted twice acts once",
 ];
 
+/// The push time of a tag, as a copy passes it on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PushTime {
+    /// Unix milliseconds, or [`UNKNOWN_PUSH_TIME`].
+    pub wall: u64,
+    /// True if the first source told no time. Later copies keep the arrival of the first one in `wall`, because conflicts are
+    /// decided by it.
+    pub is_unknown: bool,
+}
+
+impl From<u64> for PushTime {
+    fn from(wall: u64) -> Self {
+        Self { wall, is_unknown: wall == UNKNOWN_PUSH_TIME }
+    }
+}
+
 /// The push time of a copy whose source tells none: the first day of the year 9999.
 pub const UNKNOWN_PUSH_TIME: u64 = 253_370_764_800_000;
 /// Number of days whose usage is kept.

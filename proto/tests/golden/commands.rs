@@ -54,6 +54,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         Command::ClearSuspect(wire::ClearSuspect { digest: digest(4), segment_list: id(1) }),
         Command::PutManifest(wire::PutManifest {
             pushed_wall: None,
+            time_unknown: false,
             foreign_layers: Vec::new(),
             repository: name(),
             digest: digest(5),
@@ -545,6 +546,8 @@ fn commands_keep_their_bytes() {
     batches.push(("with_account", wire::Batch { operations: vec![operation(with_account)] }));
     let windows = Command::PutManifest(wire::PutManifest { foreign_layers: vec![digest(5)], ..Default::default() });
     batches.push(("with_foreign_layers", wire::Batch { operations: vec![operation(windows)] }));
+    let undated = Command::PutManifest(wire::PutManifest { time_unknown: true, ..Default::default() });
+    batches.push(("with_unknown_time", wire::Batch { operations: vec![operation(undated)] }));
     check("commands.txt", &batches);
 }
 

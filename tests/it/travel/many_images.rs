@@ -68,6 +68,10 @@ async fn copy_with_all_tags_keeps_the_push_times_and_the_signatures() {
     let cluster = alone().await;
     let (node, client) = (&cluster.nodes[0], cluster.client());
     fill(&client, "pay/api").await;
+    let path = "/v2/pay/api/manifests/v00";
+    let image = client.get(path).await.unwrap();
+    let undated = [("content-type", image.header("content-type")), ("flotilla-pushed", "9999-01-01T00:00:00.000Z")];
+    client.send_body(Method::PUT, path, &undated, full(image.body.clone())).await.unwrap().expect(201).unwrap();
     let signed = tags(&client, "pay/api").await.unwrap()["v03"].replace(':', "-");
     client.push_image("pay/api", &format!("{signed}.sig"), "signature").await.unwrap();
     let gate = gate(node, Method::GET).await;
@@ -85,6 +89,11 @@ async fn copy_with_all_tags_keeps_the_push_times_and_the_signatures() {
             .collect::<BTreeMap<_, _>>()
     };
     assert_eq!(times("billing/api").await, times("pay/api").await);
+    for (tag, mark) in [("v00", "1"), ("v01", "")] {
+        let path = format!("/v2/billing/api/manifests/{tag}");
+        let head = client.send_body(Method::HEAD, &path, &[("flotilla-pushed", "?")], empty()).await.unwrap();
+        assert_eq!(head.expect(200).unwrap().header("flotilla-time-unknown"), mark, "{tag}");
+    }
 
     let refused = place.sh("flotillactl copy registry.example.com/pay/api registry.example.com/b:v1 --all-tags").await;
     assert!(refused.unwrap_err().to_string().contains("without a tag"));

@@ -311,7 +311,7 @@ pub(crate) async fn import(node: &Node, command: Import) -> anyhow::Result<ExitC
     };
     let targets = Remotes { for_pushes: true, ..Remotes::default() };
     // A file has no push times. A tag that the command names is a new one.
-    let terms = TagTerms { if_absent, renews: false, pushed: whole_name.is_none().then_some(UNKNOWN_PUSH_TIME) };
+    let terms = TagTerms { if_absent, renews: false, pushed: whole_name.is_none().then_some(UNKNOWN_PUSH_TIME.into()) };
 
     let mut job = Job::new(Copier::new(None).allowing_gaps());
     let (signatures, images): (Vec<_>, Vec<_>) = images.into_iter().partition(|(name, _)| signed_image(name).is_some());

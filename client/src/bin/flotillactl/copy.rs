@@ -151,13 +151,13 @@ impl Ends {
         // A single image that gets a new tag, or comes from a Flotilla, is a promotion, which counts as a push.
         let is_promotion = !all_tags && (*is_within || head.pushed.is_some() || from.reference != to.reference);
         if let Some(Reference::Tag(tag)) = from.reference.as_ref().filter(|_| !is_promotion) {
-            let times = match head.pushed {
-                Some(pushed) => TagTimes { pushed, pulled: None },
-                None => times_at(source, &from.repository, tag).await?,
-            };
-            terms.pushed = Some(times.pushed);
-            if let Some(pulled) = times.pulled {
-                target = target.with_last_pull(pulled)?;
+            terms.pushed = head.pushed;
+            if head.pushed.is_none() {
+                let times = times_at(source, &from.repository, tag).await?;
+                terms.pushed = Some(times.pushed.into());
+                if let Some(pulled) = times.pulled {
+                    target = target.with_last_pull(pulled)?;
+                }
             }
         }
 

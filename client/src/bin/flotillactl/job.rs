@@ -9,6 +9,7 @@ use flotilla_client::{
     progress::{Done, Progress},
     transfer::{Copied, Copier, Document, Error, Name, Route, Tagging, Totals, Turns},
 };
+use flotilla_proto::metadata::PushTime;
 use flotilla_proto::oci::{Digest, Reference, RepositoryName};
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -44,7 +45,7 @@ pub(crate) struct TagTerms {
     /// Sets a tag again that has the image already, so that a promotion counts for retention.
     pub(crate) renews: bool,
     /// The push time that the tag gets; `None` for now.
-    pub(crate) pushed: Option<u64>,
+    pub(crate) pushed: Option<PushTime>,
 }
 
 #[derive(Serialize)]

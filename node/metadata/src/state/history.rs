@@ -49,14 +49,21 @@ impl Machine<'_> {
     }
 
     /// Gives a tag that was just set the time of its home site. It cannot be in the future, or before the cluster's own time began.
-    pub(super) fn backdate(&mut self, repository: &[u8], name: &str, pushed_wall: u64) -> Result<(), TablesError> {
+    pub(super) fn backdate(
+        &mut self,
+        repository: &[u8],
+        name: &str,
+        pushed_wall: u64,
+        time_unknown: bool,
+    ) -> Result<(), TablesError> {
         let Some(before) = self.tag(repository, name)? else { return Ok(()) };
         let age = before.at_wall.saturating_sub(pushed_wall);
         let tag = wire::Tag {
             at_wall: before.at_wall - age,
             at_mono: before.at_mono.saturating_sub(age),
             copied: true,
-            time_unknown: pushed_wall == UNKNOWN_PUSH_TIME && levels::UNKNOWN_PUSH_TIMES.applies(&self.cluster),
+            time_unknown: pushed_wall == UNKNOWN_PUSH_TIME && levels::UNKNOWN_PUSH_TIMES.applies(&self.cluster)
+                || time_unknown && levels::COPIES_KEEP_UNKNOWN_TIME.applies(&self.cluster),
             ..before.clone()
         };
         self.put_tag(repository, name.as_bytes(), Some(&before), &tag)

@@ -74,6 +74,8 @@ pub(super) const PURGE_RECORDS: Since = Since(7);
 pub(crate) const FOREIGN_LAYERS: Since = Since(CONTENT_LEVEL);
 /// A subject in another repository keeps its referrers.
 pub(super) const SUBJECT_KEEPS_REFERRERS_ELSEWHERE: Since = Since(CONTENT_LEVEL);
+/// The copy of a tag with an unknown push time has an unknown one, too.
+pub(super) const COPIES_KEEP_UNKNOWN_TIME: Since = Since(CONTENT_LEVEL);
 /// No change of a robot revives its revoked former secret.
 pub(super) const REVOKED_SECRETS_STAY_REVOKED: Since = Since(REVOCATION_LEVEL);
 /// A confirmed webhook keeps its cursor.

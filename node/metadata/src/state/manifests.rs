@@ -79,7 +79,7 @@ impl Machine<'_> {
         for tag in &command.tags {
             self.move_tag(&mut repository, tag, digest, &mut manifest)?;
             if let Some(pushed_wall) = command.pushed_wall {
-                self.backdate(&repository.id, tag, pushed_wall)?;
+                self.backdate(&repository.id, tag, pushed_wall, command.time_unknown)?;
             }
         }
         match cached {

@@ -16,8 +16,9 @@ use crate::{
     webhooks::Pulled,
 };
 use bytes::Bytes;
-use flotilla_client::transfer::{AUTOMATIC, PULLED, PUSHED};
+use flotilla_client::transfer::{AUTOMATIC, PULLED, PUSHED, TIME_UNKNOWN};
 use flotilla_proto::{
+    metadata::PushTime,
     oci::{Digest, ErrorCode, MANIFEST_BYTES_MAX, ManifestError, Reference, ReferenceError, RepositoryName, Tag},
     time,
 };
@@ -75,7 +76,10 @@ pub(crate) async fn get(
         && fields.contains_key(PUSHED)
         && let Some(pushed) = registry.pushed(&grant, tag, manifest.digest)?
     {
-        response.headers_mut().insert(PUSHED, headers::value(time::rfc3339(pushed)));
+        response.headers_mut().insert(PUSHED, headers::value(time::rfc3339(pushed.wall)));
+        if pushed.is_unknown {
+            response.headers_mut().insert(TIME_UNKNOWN, HeaderValue::from_static("1"));
+        }
     }
     if !is_head && response.status() == StatusCode::OK {
         let body = match body {
@@ -219,7 +223,8 @@ pub(crate) async fn put(
     let time_in = |field: header::HeaderName, title: &'static str| {
         fields.get(field).map(|value| value.to_str().ok().and_then(time::parse).ok_or(Error::Header(title))).transpose()
     };
-    let pushed = time_in(PUSHED, "Flotilla-Pushed")?;
+    let is_unknown = fields.contains_key(TIME_UNKNOWN);
+    let pushed = time_in(PUSHED, "Flotilla-Pushed")?.map(|wall| PushTime { wall, is_unknown });
     let new = NewManifest { reference, tags: tags.clone(), content_type, body, condition, pushed };
     let pulled = time_in(PULLED, "Flotilla-Pulled")?;
     let put = request.http_server.registry().put_manifest(&grant, new).await?;

@@ -1,6 +1,6 @@
 //! Deletes the parts of the primary's archive that are older than its window.
 
-use super::{Archiver, format::Place, lineage::Parent, read::Archive};
+use super::{Archiver, Destination, format::Place, lineage::Parent, read::Archive};
 use crate::{gc::keeps_everything, storage::marker::ensure_ours};
 use anyhow::Context;
 use async_trait::async_trait;
@@ -23,6 +23,11 @@ impl Worker for Expiry {
 
     async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
         let Archiver { raft, destination, place, window, .. } = &*self.archiver;
+        // Once Raft has purged them, only these entries can show that a secondary which returns has another history.
+        if matches!(destination, Destination::Primary(stores) if stores.may_have_two_histories()) {
+            return Ok(Report::default());
+        }
+
         let store = destination.store();
         let view = raft.view()?;
         if raft.fence().is_some() || keeps_everything(&view)? {

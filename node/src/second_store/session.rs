@@ -73,6 +73,7 @@ impl<'a> Session<'a> {
             node.tasks.log.clone(),
         )?;
         archiver.find_end().await?;
+        node.stores.record_same_history();
 
         *node.archiver.lock() = Arc::downgrade(&archiver);
         Ok(Self { node, pair, settings, claim, backlog: watch::Sender::default(), copied, archiver, was_whole })

@@ -85,6 +85,11 @@ async fn deletes_follow_late_and_an_emptied_first_store_causes_none() {
     let digest = node.client().push_image("team/gone", "v1", &"x".repeat(2_000)).await.unwrap();
     let length = 2_012;
     copied(node).await;
+    let snapshot = wait_for("a snapshot in the first store", LIMIT, || async {
+        let archive = Store::Directory(first.clone()).archive().await.unwrap_or_default();
+        archive.into_keys().find(|key| key.contains("/snapshot/")).map(|key| first.join(key))
+    })
+    .await;
     let index = stores(node).await["second"]["last"]["index"].to_string();
     node.client().send(Method::DELETE, &format!("/v2/team/gone/manifests/{digest}")).await.unwrap();
     node.ask(&["repository", "delete", "team/gone", "--purge", "--yes"]).await;
@@ -98,6 +103,7 @@ async fn deletes_follow_late_and_an_emptied_first_store_causes_none() {
     .await;
     let (code, page) = node.command("restore", &["--second", "--drill", "--at", &index]).await;
     assert!(code == 2 && page.contains("does not have this moment"), "a moment outlives its blobs: {page}");
+    wait_for("the expiry in the first store", LIMIT, || ready((!snapshot.exists()).then_some(()))).await;
 
     empty(&first);
     // Each expiry that has something to delete fails now.

@@ -10,7 +10,7 @@ use crate::{
     },
     storage::{
         marker::{Claim, Marker},
-        roles::Stores,
+        roles::{Stores, tests::two},
         task::Task,
     },
 };
@@ -275,7 +275,7 @@ async fn clients_wait_for_the_archive_if_they_should() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn objects_older_than_the_window_are_deleted() {
+async fn objects_older_than_the_window_are_deleted_once_the_second_store_was_compared() {
     let world = World::new(false).await;
     let (_tasks, deadline) = (world.run(), soon());
     until("a look at the archive", || world.archiver.progress()).await;
@@ -285,8 +285,14 @@ async fn objects_older_than_the_window_are_deleted() {
         let name = world.archiver.write_snapshot(None, &CancellationToken::new()).await.unwrap();
         snapshots.extend(name.map(|name| name.index));
     }
+
+    let stores = two(&world.objects, &Memory::new());
+    let archiver = Archiver::new(world.raft.clone(), stores.clone(), Duration::ZERO, Metrics::default()).unwrap();
+    let mut expiry = Expiry::new(archiver);
+    assert_eq!(expiry.pass(&CancellationToken::new()).await.unwrap().done, 0);
+    stores.record_same_history();
+
     // The window of this archive is zero, so only the newest snapshot is needed. Without a recent agreement, nothing is deleted.
-    let mut expiry = Expiry::new(world.archiver.clone());
     while expiry.pass(&CancellationToken::new()).await.is_err() {
         assert!(Instant::now() < deadline);
         tokio::time::sleep(Duration::from_millis(10)).await;

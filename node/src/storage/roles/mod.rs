@@ -23,7 +23,13 @@ use primary::Primary;
 use prometheus_client::metrics::counter::Counter;
 use reads::ReadFaults;
 pub(crate) use rules::is_outdated;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio::{sync::watch, time::timeout};
 use tracing::warn;
 
@@ -44,6 +50,7 @@ struct Inner {
     secondary_reads: Counter,
     repairs: Counter,
     archive_damage: Counter,
+    has_compared_histories: AtomicBool,
 }
 
 /// Each store is opened once for each role. So the metrics follow the role, and the copy takes no buffers from the pushes.
@@ -114,6 +121,7 @@ impl Stores {
             secondary_reads: Counter::default(),
             repairs: Counter::default(),
             archive_damage: Counter::default(),
+            has_compared_histories: AtomicBool::new(false),
         }))
     }
 
@@ -220,6 +228,17 @@ impl Stores {
     /// True if the marker is from before a switch that this node has seen, or that the record has.
     pub(crate) fn is_former_primary(&self, marker: &Marker, record: &wire::Store) -> bool {
         rules::is_former_primary(marker, record, self.generation())
+    }
+
+    /// True if there is a secondary that this node has not compared with its log since it started. Once is enough, because a disk
+    /// only goes back in time between two starts.
+    pub(crate) fn may_have_two_histories(&self) -> bool {
+        self.0.others.is_some() && !self.0.has_compared_histories.load(Ordering::Relaxed)
+    }
+
+    /// Records that the secondary has no other history than this cluster.
+    pub(crate) fn record_same_history(&self) {
+        self.0.has_compared_histories.store(true, Ordering::Relaxed);
     }
 
     /// Counts the reads that the secondary has answered.

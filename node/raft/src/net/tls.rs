@@ -97,7 +97,7 @@ impl Tls {
         self.current.borrow().not_after
     }
 
-    /// True if a handshake has failed in the last seconds.
+    /// True if a handshake with what may be a node has failed in the last seconds.
     pub fn has_failures(&self) -> bool {
         self.last_failure.get().is_some_and(|last| last.elapsed() < FAILURE_MEMORY)
     }
@@ -147,8 +147,11 @@ impl Tls {
 
     /// Logs the cause of a failed handshake. It is none if the other side only disconnected, like the probes of load balancers.
     fn report(&self, address: &str, error: &io::Error) {
-        if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) {
-            self.failures.warn(|| format!("the TLS handshake with {address} on a cluster port failed: {error}"));
+        let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) else { return };
+        self.failures.warn(|| format!("the TLS handshake with {address} on a cluster port failed: {error}"));
+
+        // Every node speaks TLS and has a certificate. A health check without them must not explain a lost quorum.
+        if !matches!(cause, rustls::Error::InvalidMessage(_) | rustls::Error::NoCertificatesPresented) {
             self.last_failure.store(Some(Arc::new(Instant::now())));
         }
     }

@@ -55,6 +55,22 @@ impl RaftStore {
     }
 
     pub fn obstacle_with_remedies(&self) -> Option<Finding> {
+        let obstacle = self.find_obstacle()?;
+        // Nodes that reject each other's certificates are running, and a recovery would give up their changes.
+        if lacks_quorum(&obstacle) && self.host.peers.has_tls_failures() {
+            let text = "TLS handshakes on the cluster port fail, so this node cannot reach a quorum: see the log, and give each \
+                        node the current CA and a valid certificate; see docs/runbooks/certificates.md";
+            return Some(text.to_owned().into());
+        }
+        Some(obstacle)
+    }
+
+    /// True if too few voters answer this node.
+    pub fn has_lost_quorum(&self) -> bool {
+        self.find_obstacle().as_ref().is_some_and(lacks_quorum)
+    }
+
+    fn find_obstacle(&self) -> Option<Finding> {
         if let Some(damage) = self.damage() {
             let text = format!("{damage}; no other node has a leader: see docs/damage.md");
             return Some(Finding::new(text, [Remedy::StartNodes, Remedy::RepairDisk]));
@@ -289,6 +305,10 @@ impl RaftStore {
     pub fn dead_after(&self) -> Option<Duration> {
         self.host.cluster.as_ref()?.dead_after
     }
+}
+
+fn lacks_quorum(obstacle: &Finding) -> bool {
+    obstacle.remedies == WITHOUT_MAJORITY
 }
 
 /// True for this node, and for a member that has answered recently.

@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 use prometheus_client::registry::Registry;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use std::{fs, io, path::Path, sync::Arc, time::Duration};
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 use tonic::Code;
 
 /// A CA and one certificate for 127.0.0.1, as files.
@@ -219,4 +219,32 @@ async fn a_new_node_says_that_its_certificate_keeps_it_out() {
     let is_clear =
         |text: &String| text.starts_with("TLS handshakes") && text.contains("the cluster rejected this node");
     until("the reason", || cluster.store(new).obstacle().filter(is_clear)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_missed_a_change_of_the_ca_advises_no_recovery() {
+    let mut cluster = Cluster::new(3);
+    cluster.tls = Some(make_files(&cluster.dir.path().join("current")));
+    cluster.start_all().await;
+    cluster.stop(2).await;
+    cluster.tls = Some(make_files(&cluster.dir.path().join("retired")));
+    cluster.start(2).await;
+
+    let store = cluster.store(2);
+    let obstacle = until("the runbook", || {
+        store.obstacle_with_remedies().filter(|obstacle| obstacle.text.contains("docs/runbooks/certificates.md"))
+    })
+    .await;
+    assert!(!obstacle.text.contains("recover") && obstacle.remedies.is_empty(), "{obstacle:?}");
+    assert!(store.has_lost_quorum());
+}
+
+#[tokio::test]
+async fn a_health_check_without_tls_does_not_count_as_a_rejected_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Tls::load(&make_files(dir.path())).unwrap();
+    let (mut near, far) = tokio::io::duplex(64 << 10);
+    near.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+    assert!(server.accept("a health check", Box::new(far)).await.is_err());
+    assert!(!server.has_failures());
 }

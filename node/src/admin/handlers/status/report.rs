@@ -12,7 +12,7 @@ use crate::{
 use flotilla_base::{lifecycle::Readiness, problems::kinds};
 use flotilla_metadata::MetadataStore as _;
 use flotilla_proto::{
-    admin::{LastDrill, Member, Problem, Remedy, Severity, StateHash, Status},
+    admin::{LastDrill, Member, Problem, Severity, StateHash, Status},
     wire::{cluster::CompareResponse, metadata::GcMode},
 };
 use flotilla_raft::{self as raft, RaftStore};
@@ -88,9 +88,9 @@ fn assemble(
     forget_former_leaders(&mut answers);
     let drills = last_drills(&answers);
 
-    // In Raft, a leader keeps its role until it hears of a successor, although it cannot commit anything without a quorum.
     let obstacle = store.obstacle_with_remedies();
-    let has_lost_quorum = obstacle.as_ref().is_some_and(|obstacle| obstacle.remedies.contains(&Remedy::Recover));
+    // In Raft, a leader keeps its role until it hears of a successor, although it cannot commit anything without a quorum.
+    let has_lost_quorum = obstacle.is_some() && store.has_lost_quorum();
     if has_lost_quorum {
         for (_, answer) in answers.values_mut().filter(|(_, answer)| answer.role == "leader") {
             answer.role.clear();

@@ -510,6 +510,9 @@ pub struct PutManifest {
     /// Layers that clients can also fetch from their URLs. The repository need not have them. Needs feature level 8.
     #[prost(bytes = "bytes", repeated, tag = "16")]
     pub foreign_layers: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The source has `Tag.time_unknown`, so `pushed_wall` is the time of an earlier copy. Needs feature level 8.
+    #[prost(bool, tag = "17")]
+    pub time_unknown: bool,
 }
 /// One step of the scan that gives the manifests from before feature level 8 their `foreign_layers`, also those in the trash. Only
 /// applied if `Cluster.foreign_layer_scan` is `from`; it becomes `next`.

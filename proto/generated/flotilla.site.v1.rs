@@ -169,6 +169,9 @@ pub struct Content {
     /// it is named after a digest, but is no attachment
     #[prost(bool, tag = "14")]
     pub is_image: bool,
+    /// `set_wall` is that of a copy whose source told no push time
+    #[prost(bool, tag = "16")]
+    pub time_unknown: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForeignLayer {

@@ -209,7 +209,14 @@ impl Passwords {
             }
             // Like an unknown user, so that the limit does not show who exists.
             Ok(None) => Error::Password("it was not asked".to_owned()),
-            Err(Error::Server(_)) => return Err(AWAY),
+            Err(Error::Server(_)) => {
+                // A remembered password still works, so this answer rules out a guess. It does not count for the network, whose
+                // delay would outlast the outage.
+                if typed.is_guess {
+                    self.delays.failed(&typed.user, None);
+                }
+                return Err(AWAY);
+            }
             Err(Error::Entry(error)) => {
                 warn!("the groups of {} cannot be read: {error:#}", self.directory.name(&typed.user));
                 return Err(NotVerified::Source(
@@ -300,12 +307,31 @@ impl Passwords {
 mod tests {
     use super::*;
     use flotilla_base::config::from_yaml;
+    use std::net::TcpListener;
+
+    /// The directory listens on the returned socket, and never answers.
+    fn with_silent_directory() -> (Arc<Passwords>, TcpListener) {
+        let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+        let ldap = format!("{{urls: 'ldap://{}', userbase: 'dc=test'}}", socket.local_addr().unwrap());
+        let config = from_yaml(&format!("{{storage: filesystem, auth: {{ldap: {ldap}}}}}"), []).unwrap().config;
+        (Arc::new(Passwords::new(Directory::open(config.ldap.as_ref().unwrap()).unwrap())), socket)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn guesses_during_an_outage_delay_their_user_only() {
+        let (passwords, _socket) = with_silent_directory();
+        let office = Some(IpAddr::from([192, 0, 2, 1]));
+        for guess in 0..30 {
+            let refusal = passwords.verify(None, "ann", &guess.to_string(), office, Freshness::Recent).await;
+            assert!(matches!(refusal, Err(NotVerified::Source(_))));
+        }
+        assert_eq!(passwords.delays.of("ann", office), Duration::from_secs(5));
+        assert_eq!(passwords.delays.of("bob", office), Duration::ZERO);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_right_guess_of_a_remembered_password_waits_like_a_wrong_one() {
-        let yaml = "{storage: filesystem, auth: {ldap: {urls: 'ldap://localhost', userbase: 'dc=test'}}}";
-        let config = from_yaml(yaml, []).unwrap().config;
-        let passwords = Arc::new(Passwords::new(Directory::open(config.ldap.as_ref().unwrap()).unwrap()));
+        let (passwords, _socket) = with_silent_directory();
         // The answer is recent, so the directory is not asked.
         let start = Instant::now();
         passwords.right.insert(fingerprint(&passwords.key, &["ann", "one"]), (start, Arc::default()));

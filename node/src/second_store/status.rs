@@ -106,7 +106,8 @@ impl SecondaryStore {
             Some(lag) => {
                 Some(format!("the second store is missing the changes of the last {}", words::duration(millis(lag))))
             }
-            None if leads_since.elapsed() < LAG_MAX => None,
+            // A new leader gets some time, unless the store may have changes that its disk has lost.
+            None if leads_since.elapsed() < LAG_MAX && !self.stores.may_have_two_histories() => None,
             None => Some("the latest restore point of the second store is not known yet".to_owned()),
         }
     }

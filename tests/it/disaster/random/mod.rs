@@ -58,6 +58,8 @@ const FIXED_SEEDS: &[(u64, &[&str])] = &[
     (194, &["GarbleDisk", "Outage(First, Refuses)"]),
     // The failing disks leave a blob that no image references, and the store then loses it.
     (1077, &["has_second_store: false", "FailDisks(TwoOfThree, Full)", "LoseStore(First, Emptied)"]),
+    // Only the second store has the revocation when the node restarts.
+    (1100, &["Revoke(", "RollBackMachines", "Outage(Second, Refuses)", "Restart"]),
 ];
 
 struct Failure {

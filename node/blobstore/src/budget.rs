@@ -311,7 +311,6 @@ impl Buffer {
         let has_memory = self.is_spare() || permit.is_some();
         self.page = has_memory.then(|| Page::new(permit, &self.budget).ok()).flatten();
         if self.page.is_none() {
-            *self.budget.0.last_spill.lock() = Some(Instant::now());
             self.spill = Some(Spill::default());
         }
     }
@@ -324,6 +323,9 @@ impl Buffer {
 
     async fn write_spill(&mut self) -> Result<(), Error> {
         let Some(spill) = &mut self.spill else { return Ok(()) };
+        // A small object, like a part of the metadata backup, never gets here. It is no sign of many uploads.
+        *self.budget.0.last_spill.lock() = Some(Instant::now());
+
         let batch = std::mem::take(&mut spill.pending);
         spill.written += batch.len();
         if spill.written > spill.reserved {
@@ -494,6 +496,19 @@ mod tests {
 
         assert!(buffer.has_spilled());
         assert!(content(&buffer.freeze()) == sent);
+    }
+
+    #[tokio::test]
+    async fn only_a_spill_that_reaches_the_disk_withholds_spare_memory() {
+        let folder = tempfile::tempdir().unwrap();
+        let budget = Budget::new(PAGE, 32 * PAGE, folder.path().to_owned(), SpareMemory::default(), Metrics::default());
+        let (mut upload, mut other) = (budget.buffer(), budget.buffer());
+        upload.push(Bytes::from(vec![7; PAGE])).await.unwrap();
+
+        other.push(Bytes::from_static(b"a log entry")).await.unwrap();
+        assert!(other.has_spilled() && budget.spare_buffer().is_some());
+        other.push(Bytes::from(vec![7; BATCH])).await.unwrap();
+        assert!(budget.spare_buffer().is_none());
     }
 
     #[tokio::test]

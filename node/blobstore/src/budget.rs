@@ -502,7 +502,8 @@ mod tests {
     async fn only_a_spill_that_reaches_the_disk_withholds_spare_memory() {
         let folder = tempfile::tempdir().unwrap();
         let budget = Budget::new(PAGE, 32 * PAGE, folder.path().to_owned(), SpareMemory::default(), Metrics::default());
-        let (mut upload, mut other) = (budget.buffer(), budget.buffer());
+        let mut upload = budget.buffer();
+        let mut other = budget.buffer();
         upload.push(Bytes::from(vec![7; PAGE])).await.unwrap();
 
         other.push(Bytes::from_static(b"a log entry")).await.unwrap();

@@ -335,7 +335,8 @@ mod tests {
         // The answer is recent, so the directory is not asked.
         let start = Instant::now();
         passwords.right.insert(fingerprint(&passwords.key, &["ann", "one"]), (start, Arc::default()));
-        let (office, attacker) = (Some(IpAddr::from([192, 0, 2, 1])), Some(IpAddr::from([198, 51, 100, 1])));
+        let office = Some(IpAddr::from([192, 0, 2, 1]));
+        let attacker = Some(IpAddr::from([198, 51, 100, 1]));
         passwords.verify(None, "ann", "one", office, Freshness::Recent).await.unwrap();
         (0..10).for_each(|_| passwords.delays.failed("ann", attacker));
 

@@ -70,6 +70,8 @@ pub(super) struct Passwords {
     known_clients: Cache<(Key, Option<IpAddr>), ()>,
     /// A client with an old password repeats it, and the directory would count each time.
     wrong: Cache<Key, Instant>,
+    /// Guesses that were made while the directory was down. Each was delayed and counted once, and its retries are not.
+    unanswered: Cache<Key, ()>,
     /// Number and last time of the guesses for each user, including those that are under way.
     guesses: Cache<String, Arc<Mutex<(usize, Instant)>>>,
     /// Attempts go on without their clients, so that every wrong password is counted.
@@ -107,6 +109,7 @@ impl Passwords {
             right: Cache::new(REMEMBERED_MAX),
             known_clients: Cache::new(KNOWN_CLIENTS_MAX),
             wrong: Cache::new(REMEMBERED_MAX),
+            unanswered: Cache::new(REMEMBERED_MAX),
             guesses: Cache::new(REMEMBERED_MAX),
             attempts: Mutex::default(),
             connections: Pool::new(ATTEMPTS_MAX),
@@ -170,7 +173,7 @@ impl Passwords {
 
     async fn wait(self: &Arc<Self>, typed: Typed) -> Verified {
         let _place = self.asking.try_take(&Pass::current_sender(), Class::Pull, 1).ok_or(NotVerified::Busy)?;
-        if typed.is_guess {
+        if typed.is_guess && !self.unanswered.contains_key(&typed.key) {
             self.delays.wait(&typed.user, typed.client).await?;
         }
         self.begin(typed).ok_or(NotVerified::Busy)?.await
@@ -199,7 +202,9 @@ impl Passwords {
 
     async fn attempt(&self, typed: &Typed) -> Verified {
         let asked = Instant::now();
-        let error = match self.ask_and_store(typed).await? {
+        let answer = self.ask_and_store(typed).await;
+        let is_retry = self.unanswered.remove(&typed.key).is_some();
+        let error = match answer? {
             Ok(Some(person)) => {
                 let person = admit(typed.records.as_deref(), Arc::new(person))?;
                 self.delays.succeeded(&typed.user);
@@ -213,7 +218,10 @@ impl Passwords {
                 // A remembered password still works, so this answer rules out a guess. It does not count for the network, whose
                 // delay would outlast the outage.
                 if typed.is_guess {
-                    self.delays.failed(&typed.user, None);
+                    self.unanswered.insert(typed.key, ());
+                    if !is_retry {
+                        self.delays.failed(&typed.user, None);
+                    }
                 }
                 return Err(AWAY);
             }
@@ -327,6 +335,25 @@ mod tests {
         }
         assert_eq!(passwords.delays.of("ann", office), Duration::from_secs(5));
         assert_eq!(passwords.delays.of("bob", office), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn retries_of_one_password_during_an_outage_are_neither_counted_nor_delayed() {
+        let (passwords, _socket) = with_silent_directory();
+        let office = Some(IpAddr::from([192, 0, 2, 1]));
+        let try_password = async || {
+            let refusal = passwords.verify(None, "ann", "one", office, Freshness::Recent).await;
+            assert!(matches!(refusal, Err(NotVerified::Source(_))));
+        };
+        for _ in 0..30 {
+            try_password().await;
+        }
+        assert_eq!(passwords.delays.of("ann", office), Duration::ZERO);
+
+        // With a full queue, an attempt that had to wait would be refused as busy.
+        (0..10).for_each(|_| passwords.delays.failed("ann", office));
+        let _queue = Vec::from_iter(std::iter::from_fn(|| passwords.delays.place("ann", office)));
+        try_password().await;
     }
 
     #[tokio::test(start_paused = true)]

@@ -85,7 +85,7 @@ all)
 deep)
     shift
     stages=(install fmt clippy doc shellcheck targets deny build features unit stores integration)
-    stages+=(churn plain deployments releases soak fuzz timing compare gc costs)
+    stages+=(churn crashes accidents plain deployments releases soak fuzz timing compare gc costs)
     lints=()
     ignored=all
     long_tests=()

@@ -204,14 +204,25 @@ stage_fuzz() {
     bash tests/fuzz/run.sh 600
 }
 
+# In `deep`, these tests keep all cores busy for many minutes. Beside them, other tests miss their time limits, and so do they.
+CHURN='test(/^churn::nothing_promised/)'
+CRASHES='test(/^crash::nothing_promised/)'
+ACCIDENTS='test(/^disaster::random::the_promises/)'
+
 # Real clusters, which mostly wait: several at once (tests/nextest.toml).
 stage_integration() {
     [ ${#long_tests[@]} = 0 ] || { run_usual_tests --test=it "${POOL[@]}"; return; }
-    left_out='test(/^churn::/)' run_tests --test=it "${POOL[@]}"
+    left_out="($CHURN | $CRASHES | $ACCIDENTS)" run_tests --test=it "${POOL[@]}"
 }
 
-# In `deep`, the clients of the churn never rest and must reach a number of pushes. So each test needs the machine for itself.
-stage_churn() { run_tests --test=it --profile integration --test-threads 1 churn::nothing_promised; }
+# run_alone FILTER: runs these integration tests one at a time.
+run_alone() { left_out="not $1" run_tests --test=it --profile integration --test-threads 1; }
+
+stage_churn() { run_alone "$CHURN"; }
+
+stage_crashes() { run_alone "$CRASHES"; }
+
+stage_accidents() { run_alone "$ACCIDENTS"; }
 
 stage_fast() { run_tests --lib --profile quick --status-level fail; }
 

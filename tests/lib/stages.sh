@@ -212,7 +212,8 @@ ACCIDENTS='test(/^disaster::random::the_promises/)'
 # Real clusters, which mostly wait: several at once (tests/nextest.toml).
 stage_integration() {
     [ ${#long_tests[@]} = 0 ] || { run_usual_tests --test=it "${POOL[@]}"; return; }
-    left_out="($CHURN | $CRASHES | $ACCIDENTS)" run_tests --test=it "${POOL[@]}"
+    # The stage `timing` has the deadlines.
+    left_out="($CHURN | $CRASHES | $ACCIDENTS | test(::deadlines::))" run_tests --test=it "${POOL[@]}"
 }
 
 # run_alone FILTER: runs these integration tests one at a time.

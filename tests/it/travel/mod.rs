@@ -111,10 +111,14 @@ async fn pull(client: &Client, repository: &str, reference: &str) -> u16 {
     client.send(Method::GET, &format!("/v2/{repository}/manifests/{reference}")).await.unwrap().status.as_u16()
 }
 
-/// Waits for the end of a comparison that begins now.
-async fn compared(node: &Node) -> Value {
+async fn begin_comparison(node: &Node) {
     until_rule(node, "the rule", |_| true).await;
     node.ask(&["replication", "run"]).await;
+}
+
+/// Waits for the end of a comparison that begins now.
+async fn compared(node: &Node) -> Value {
+    begin_comparison(node).await;
     until_idle(node).await
 }
 
@@ -182,14 +186,16 @@ async fn until_same((source, from): (&Client, &str), (target, to): (&Client, &st
     wait_for(&format!("the tags of {from} in {to}"), LIMIT, is_same).await;
 }
 
+/// The state of the first rule, if the node reports one.
+async fn first_rule(node: &Node) -> Option<Value> {
+    let printed = node.operate(&["replication", "status", "--json"], LIMIT).await.ok()?;
+    flotilla_tests::wait::saw(format_args!("{}", String::from_utf8_lossy(&printed.stdout)));
+    serde_json::from_slice::<Value>(&printed.stdout).ok()?["rules"].get(0).cloned()
+}
+
 /// Waits until the first rule has a state that passes the test, and returns it.
 async fn until_rule(node: &Node, what: &str, is_reached: impl Fn(&Value) -> bool) -> Value {
-    let look = || async {
-        let printed = node.operate(&["replication", "status", "--json"], LIMIT).await.ok()?;
-        flotilla_tests::wait::saw(format_args!("{}", String::from_utf8_lossy(&printed.stdout)));
-        Some(serde_json::from_slice::<Value>(&printed.stdout).ok()?["rules"].get(0)?.clone()).filter(&is_reached)
-    };
-    wait_for(what, LIMIT, look).await
+    wait_for(what, LIMIT, || async { first_rule(node).await.filter(&is_reached) }).await
 }
 
 async fn until_idle(node: &Node) -> Value {

@@ -12,17 +12,21 @@ use super::*;
 use flotilla_proto::oci::attachment::named_after;
 use generate::Round;
 use model::{Fact, Model, Repository};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 const SEEDS: u64 = 16;
 const ACCEPTS_SPARSE: &str = "validation: {manifests: {indexes: {platforms: none}}}\n";
 
-fn model() -> Model {
+fn seeds() -> RangeInclusive<u64> {
     let number = |variable: &str| std::env::var(variable).ok().map(|text| text.parse::<u64>().unwrap());
-    Model::of(match number("FLOTILLA_CONTENT_SEED") {
+    match number("FLOTILLA_CONTENT_SEED") {
         Some(seed) => seed..=seed,
         None => 1..=number("FLOTILLA_CONTENT_SEEDS").unwrap_or(SEEDS),
-    })
+    }
+}
+
+fn model() -> Model {
+    Model::of(seeds())
 }
 
 async fn registry(sections: &str) -> Cluster {
@@ -57,15 +61,15 @@ async fn replicate(direction: &str, is_foreign: bool, more: Value, expected: fn(
     let own = registry(&format!("replication: {}\n", json!({"rules": [rule]}))).await;
     let (source, target) = if direction == "to" { (&own, &other) } else { (&other, &own) };
 
-    let mut violations = Vec::new();
+    // The rule has more to copy with each seed.
+    let limit = LIMIT / 2 * (seeds().count() as u64).div_ceil(SEEDS) as u32;
+    let is_idle = || async { first_rule(&own.nodes[0]).await.filter(|rule| rule["waiting"] == 0) };
     for round in [Round::First, Round::Second] {
         model.push(&source.client(), round).await;
-        if tokio::time::timeout(LIMIT / 2, compared(&own.nodes[0])).await.is_err() {
-            violations.push(format!("the rule does not end: {}", printed(&own.nodes[0], "replication status").await));
-        }
+        begin_comparison(&own.nodes[0]).await;
+        wait_for("the rule to end", limit, is_idle).await;
     }
-    violations.extend(model.violations(&target.client(), "", expected).await);
-    assert_none(&violations);
+    assert_none(&model.violations(&target.client(), "", expected).await);
 }
 
 #[tokio::test]

@@ -9,6 +9,8 @@ use tokio::task::JoinSet;
 
 /// In MiB, for each node.
 const RSS_MAX: u64 = 200;
+/// In MiB. Only the node that downloads the layer reads ahead over several connections; docs/scaling.md gives this limit.
+const READ_AHEAD_MAX: u64 = 72;
 const CLIENTS: usize = 200;
 
 /// Times of a download until its first byte and until its last one.
@@ -26,7 +28,7 @@ async fn timed(registry: &Registry, digest: &str) -> [Duration; 2] {
 
 #[tokio::test]
 #[ignore = "needs docker-registry, haproxy"]
-async fn two_hundred_clients_of_a_new_layer_stay_under_200_mib() {
+async fn two_hundred_clients_of_a_new_layer_need_little_memory() {
     let mut cache = Cache::start(3, "").await;
     let clients = cache.registry();
     let Cache { upstream, cluster, .. } = &mut cache;
@@ -42,9 +44,11 @@ async fn two_hundred_clients_of_a_new_layer_stay_under_200_mib() {
         pulls.spawn(async move { timed(&registry, &layer).await });
     }
     pulls.join_all().await;
-    let peaks: Vec<_> = cluster.nodes.iter_mut().map(|node| node.process().peak_rss() >> 20).collect();
+    let mut peaks: Vec<_> = cluster.nodes.iter_mut().map(|node| node.process().peak_rss() >> 20).collect();
+    peaks.sort_unstable();
     println!("{CLIENTS} clients of a new layer of {} MiB: peak RSS {peaks:?} MiB", size >> 20);
-    assert!(peaks.iter().all(|peak| *peak < RSS_MAX), "{peaks:?}");
+    let (highest, others) = peaks.split_last().unwrap();
+    assert!(others.iter().all(|peak| *peak < RSS_MAX) && *highest < RSS_MAX + READ_AHEAD_MAX, "{peaks:?}");
     assert_eq!(cluster.nodes[leader].status().await.unwrap().term, term, "the transfers disturbed the heartbeats");
     let path = format!("/v2/library/large/blobs/{layer}");
     assert_eq!(transfers(&upstream.seen()).get(path.as_str()), Some(&1));

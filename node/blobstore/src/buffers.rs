@@ -164,9 +164,10 @@ impl Buffer {
         }
     }
 
-    /// Fills the buffer with the bytes at `offset`, or with the rest of the file. May block.
+    /// Fills the rest of the buffer, whose first byte belongs at `offset`. It stops at the end of the file. May block.
     pub fn read(mut self, file: &File, offset: u64) -> io::Result<Self> {
-        self.filled += read_at(self.unfilled(), file, offset)?;
+        let next = offset + self.filled as u64;
+        self.filled += read_at(self.unfilled(), file, next)?;
         Ok(self)
     }
 
@@ -218,5 +219,15 @@ mod tests {
 
         drop(reservations);
         assert!(pool.reserve().is_some());
+    }
+
+    #[test]
+    fn a_read_continues_after_the_bytes_that_the_page_cache_had() {
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(b"0123456789", 0).unwrap();
+        let mut piece = Pool::of_pieces().piece(6);
+        piece.fill(b"23");
+
+        assert_eq!(piece.read(&file, 2).unwrap().filled(), b"234567");
     }
 }

@@ -1,7 +1,7 @@
 //! Speed and memory while a large layer arrives from the upstream.
 
 use super::{Cache, registry, transfers};
-use flotilla_client::Registry;
+use flotilla_client::{Registry, parallel::LARGE_LAYER};
 use flotilla_proto::oci::{Digest, RepositoryName};
 use flotilla_tests::{layer_mib, upstream::Behavior};
 use std::time::{Duration, Instant};
@@ -51,7 +51,10 @@ async fn two_hundred_clients_of_a_new_layer_need_little_memory() {
     assert!(others.iter().all(|peak| *peak < RSS_MAX) && *highest < RSS_MAX + READ_AHEAD_MAX, "{peaks:?}");
     assert_eq!(cluster.nodes[leader].status().await.unwrap().term, term, "the transfers disturbed the heartbeats");
     let path = format!("/v2/library/large/blobs/{layer}");
-    assert_eq!(transfers(&upstream.seen()).get(path.as_str()), Some(&1));
+    // A large layer comes in parts of 8 MiB, each of them once.
+    let parts = if size < LARGE_LAYER { 1 } else { size >> 23 };
+    let requests = transfers(&upstream.seen())[path.as_str()];
+    assert!(u64::from(requests) <= parts, "{requests} requests for {parts} parts");
 }
 
 mod measurements {
